@@ -1,14 +1,20 @@
+import { isDeepStrictEqual } from 'node:util';
 import type { Log } from '../core/capabilities.ts';
 import { cidrOfOne, formatIpCidr } from '../core/net/cidr.ts';
 import { formatHostPort, parseIp, splitHostPort } from '../core/net/ip.ts';
 import type { Serial } from '../core/serial.ts';
 import { advertisedAddressOf, hostRoutes } from '../io/host-facts.ts';
 import { HttpError } from '../io/http/http-client.ts';
+import type { FetchHandler } from '../io/http/http-server.ts';
 import type { Caller } from '../io/pki/tls-options.ts';
 import { readHostSubnets } from '../io/routing/host-subnets.ts';
 import { KERNEL_TABLES } from '../io/routing/kernel-tables.ts';
 import { SYSTEM_CLOCK } from '../io/system.ts';
-import { readClusterSpec } from '../manager/spec/cluster-spec.ts';
+import {
+  type ClusterSpecRequest,
+  mergeSpecs,
+  readClusterSpec,
+} from '../manager/spec/cluster-spec.ts';
 import { digestOfToken } from '../manager/trust/join-tokens.ts';
 import { LocalApiError } from '../node/common/local-api-error.ts';
 import { type ChosenAddresses, chooseAddresses } from '../node/common/swarm-addresses.ts';
@@ -19,6 +25,7 @@ import { requestJoin } from '../node/session/join-client.ts';
 import type { ManagerClient } from '../node/session/manager-client.ts';
 import { ManagerRequests } from '../node/session/manager-requests.ts';
 import { testWayBack } from '../node/session/way-back-test.ts';
+import type { Swarm } from '../protocol/docker/docker-api.ts';
 import { malformed } from '../protocol/http/manager-error.ts';
 import { MANAGER_PORT } from '../protocol/manager-port.ts';
 import { PEER_ROUTES } from '../protocol/peer-routes.ts';
@@ -30,7 +37,6 @@ import type { JoinedHost, MemberFacts } from './joined-host.ts';
 import type { ManagerServer } from './manager/manager-server.ts';
 import { loadManager, managerOptions } from './manager-promotion.ts';
 import type { OrphanedState } from './orphaned-state.ts';
-import { applySpec } from './recovered-spec.ts';
 import { seekManagers, untilReady } from './seek-managers.ts';
 
 export interface InitAndJoinDeps {
@@ -314,5 +320,28 @@ export async function reportLeave(
   const requests = new ManagerRequests({ trust: () => tls, managers: () => managers });
   await requests.call(PEER_ROUTES.NodeLeave, {}).catch((error: unknown) => {
     log.warn({ error: String(error) }, 'cannot report the leave to a manager');
+  });
+}
+
+/**
+ * Applies an init request's `Spec` through the `api` of the cluster that it recovered. Omitted
+ * settings stay. Throws a `LocalApiError` if the manager refuses.
+ */
+async function applySpec(api: FetchHandler, request: ClusterSpecRequest): Promise<void> {
+  if (Object.keys(request).length === 0) return;
+  const call = async (path: string, init?: RequestInit): Promise<Response> => {
+    const response = await api(new Request(`http://weft${path}`, init));
+    if (response.ok) return response;
+    const { message } = (await response.json()) as { readonly message: string };
+    const text = `The cluster is recovered, but keeps its old settings: ${message}`;
+    throw new LocalApiError(response.status === 400 ? 400 : 503, text);
+  };
+  const { Spec, Version } = (await (await call('/swarm')).json()) as Swarm;
+  const merged = mergeSpecs(Spec, request);
+  if (isDeepStrictEqual(merged, Spec)) return;
+  await call(`/swarm/update?version=${Version.Index}`, {
+    method: 'POST',
+    headers: { 'content-type': 'application/json' },
+    body: JSON.stringify(merged),
   });
 }

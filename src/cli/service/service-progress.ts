@@ -1,15 +1,17 @@
 import { mapConcurrently } from '../../core/map-concurrently.ts';
 import { countOf } from '../../core/phrases.ts';
+import { imageVolumeWarning } from '../../protocol/docker/named-volumes.ts';
 import { accessLabelsOf } from '../../protocol/options/access-labels.ts';
+import { runtimeOf } from '../../protocol/options/runtimes.ts';
+import { keepsVolumes } from '../../protocol/options/volume-labels.ts';
 import { type AgentClient, REQUESTS_AT_ONCE } from '../common/agent-client.ts';
-import { describeFailure, refused } from '../common/cli-error.ts';
+import { describeFailure, isExpected, refused } from '../common/cli-error.ts';
 import type { Service } from '../common/docker-types.ts';
 import { isEarlierScript } from '../common/release-da68d879-scripts.ts';
 import type { Terminal } from '../common/terminal.ts';
 import type { WaitFlags } from '../common/wait-flags.ts';
 import { ChangeWatch } from './change-progress.ts';
 import { ConvergenceWatch, type WatchTarget } from './convergence-watch.ts';
-import { warnAboutImageVolumes } from './image-volume-warnings.ts';
 import { hasPorts, waitForPorts } from './port-progress.ts';
 import { ProgressDisplay } from './progress-display.ts';
 import { earlierLines, rollbackWarning } from './release-da68d879-results.ts';
@@ -164,4 +166,31 @@ function printList(
   if (unchanged > 0)
     display.note(`verify: ${countOf(unchanged, 'service')} unchanged and converged`);
   for (const { name, result } of changed) display.note(`verify: Service ${name} ${result}`);
+}
+
+/**
+ * Names each `VOLUME` without a mount in the running tasks of services. The leader learns of one
+ * only when a node has pulled the image, which can be after it has sent the `printed` warnings.
+ */
+async function warnAboutImageVolumes(
+  { client, terminal, clock }: WaitDeps,
+  services: readonly Service[],
+  printed: readonly string[],
+): Promise<void> {
+  const names = services.flatMap(({ Spec: { Name = '', Labels } = {} }) =>
+    runtimeOf(Labels) === 'docker' && keepsVolumes(Labels) ? Name : [],
+  );
+  if (names.length === 0 || clock.isInterrupted) return;
+  const volumes = await client.list('GET /weft/volumes').catch((error: unknown) => {
+    if (isExpected(error)) return []; // An older agent lacks the route.
+    throw error;
+  });
+  const warnings = volumes.flatMap(({ ImagePath, Users: [user] }) =>
+    ImagePath && user?.State === 'active' && names.includes(user.Service)
+      ? imageVolumeWarning(user.Service, ImagePath)
+      : [],
+  );
+  for (const warning of new Set(warnings)) {
+    if (!printed.includes(warning)) terminal.writeError(`Warning: ${warning}\n`);
+  }
 }

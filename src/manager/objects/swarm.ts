@@ -3,17 +3,21 @@ import type { Random } from '../../core/capabilities.ts';
 import type { NodeRole } from '../../protocol/docker/docker-api.ts';
 import { preconditionFailed } from '../../protocol/http/manager-error.ts';
 import { CLUSTER_OPTIONS } from '../../protocol/options/cluster-labels.ts';
+import {
+  type EncryptionMode,
+  encryptsEveryNetwork,
+} from '../../protocol/options/encryption-mode.ts';
 import { gatedOptions } from '../../protocol/options/option-tables.ts';
 import type { ClusterSpec } from '../spec/cluster-spec.ts';
 import { checkReservedLabels } from '../spec/reserved-labels.ts';
 import { clusterOf } from '../state/cluster.ts';
-import { AUTHORITY_KEY, CLUSTER_KEY, UNLOCK_KEY } from '../state/record-keys.ts';
+import type { StateView } from '../state/cluster-state.ts';
+import { AUTHORITY_KEY, CLUSTER_KEY, GOSSIP_KEYS_KEY, UNLOCK_KEY } from '../state/record-keys.ts';
 import type { AuthorityRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
 import { authorityOf } from '../trust/cluster-ca.ts';
 import { newTokenSecrets } from '../trust/join-tokens.ts';
-import { requireAbleToEncrypt } from './cluster-encryption.ts';
-import { requireManagerFeature } from './node-features.ts';
+import { requireFeature, requireManagerFeature } from './node-features.ts';
 
 /** Prefix and length of an unlock key (swarmkit `manager/encryption/encryption.go`). */
 const UNLOCK_KEY_PREFIX = 'SWMKEY-1-';
@@ -79,4 +83,21 @@ export function lockManagers(
     const key = toBase64(random.bytes(UNLOCK_KEY_BYTES)).replace(/=+$/, '');
     draft.put(UNLOCK_KEY, `${UNLOCK_KEY_PREFIX}${key}`);
   }
+}
+
+/**
+ * Refuses a mode that encrypts every network while a node is too old, and would send plaintext, or
+ * while gossip would reveal the endpoints. Gossip keys are not turned on here, because they would
+ * lock out the serf agents that share the gossip.
+ *
+ * @throws {ManagerError} PRECONDITION
+ */
+function requireAbleToEncrypt(view: StateView, encryption: EncryptionMode): void {
+  if (!encryptsEveryNetwork({ encryption })) return;
+  const action = `set the encryption to ${encryption}`;
+  requireFeature(view.all('nodes'), 'encryption-modes', action);
+  if (view.get(GOSSIP_KEYS_KEY)?.mode === 'strict') return;
+  throw preconditionFailed(
+    `Cannot ${action}: gossip is not encrypted, expected "weft gossip key rotate" first`,
+  );
 }

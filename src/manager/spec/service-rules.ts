@@ -1,3 +1,5 @@
+import { TemplateError } from '../../core/go-template/syntax.ts';
+import type { ContainerSpec } from '../../protocol/docker/container-spec.ts';
 import { engineSpec } from '../../protocol/docker/engine-spec.ts';
 import {
   isIngressPort,
@@ -13,8 +15,18 @@ import { checkDockerSpec } from './docker-rules.ts';
 import { overlaysOf, usesHostNetwork } from './predefined-networks.ts';
 import { checkProcessSpec } from './process-rules.ts';
 import { checkFileTargets } from './task-files.ts';
-import { checkContainerTemplates } from './template-rules.ts';
+import { type TemplateContext, TemplateExpander } from './template-expander.ts';
+import { expandField, TEMPLATE_FIELDS } from './templates.ts';
 
+/**
+ * Values with which Docker tries the templates of a new spec (swarmkit `controlapi/service.go`:
+ * validateContainerSpec). With the same values, weft accepts every template that Docker accepts.
+ */
+const TRIAL: TemplateContext = {
+  service: { id: 'serviceid', name: 'servicename', labels: {} },
+  node: { id: 'nodeid', hostname: 'nodeHostname', architecture: 'architecture', os: 'os' },
+  task: { id: '', name: 'taskname', slot: '1' },
+};
 /** Minimum nonzero resources (swarmkit `controlapi/service.go`: validateResources). */
 const NANO_CPUS_MIN = 1e6;
 const MEMORY_BYTES_MIN = 4 * 2 ** 20;
@@ -147,4 +159,17 @@ function normalise(value: unknown): unknown {
 function isEmpty(value: unknown): boolean {
   if (typeof value === 'object' && value !== null) return Object.keys(value).length === 0;
   return value === undefined || value === null || value === '' || value === 0 || value === false;
+}
+
+/** Tries the templates, or throws INVALID. One that passes can still fail for a real task. */
+function checkContainerTemplates(container: ContainerSpec): void {
+  const expander = new TemplateExpander(TRIAL);
+  for (const field of TEMPLATE_FIELDS) {
+    try {
+      expandField(container, field, expander);
+    } catch (error) {
+      if (!(error instanceof TemplateError)) throw error;
+      throw invalid(error.message, `TaskTemplate.ContainerSpec.${field}`, error);
+    }
+  }
 }

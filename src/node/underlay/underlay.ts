@@ -12,10 +12,11 @@ import type { TablesIo } from '../../dataplane/table-files.ts';
 import type { Disk } from '../../io/disk.ts';
 import { encryptionOf, encryptsEveryNetwork } from '../../protocol/options/encryption-mode.ts';
 import type { AssignmentSet, NetworkAssignment } from '../../protocol/session-protocol.ts';
+import { IPV6_MTU_BYTES_MIN } from '../../routing-mesh/too-big.ts';
+import { innerMtuBytes, type TunnelKind } from '../../vxlan/overhead.ts';
 import { type Identity, sourceAddressOf } from '../files/identity.ts';
 import { Encryption, encryptedPeers } from './encryption.ts';
 import type { FastPath, FastPathOptions } from './fast-path.ts';
-import { interfaceMtuBytes } from './interface-mtu.ts';
 import { PathMonitor } from './path-monitor.ts';
 import { PeerSlots } from './peer-slots.ts';
 import { QueueDrops } from './queue-drops.ts';
@@ -244,4 +245,18 @@ export class UnderlayTransport {
 
 function anyAddress(like: Ip): Ip {
   return isIpv6(like) ? parseIpv6('::') : 0;
+}
+
+/**
+ * Returns the MTU of a task's interface. The cluster's mode of encryption never takes IPv6 from a
+ * network, because the mode can change under running tasks. The egress fragments instead.
+ */
+export function interfaceMtuBytes(
+  linkMtuBytes: number,
+  kind: TunnelKind & { readonly mayBeEncrypted: boolean },
+): number {
+  const ownBytes = innerMtuBytes(linkMtuBytes, kind);
+  if (!kind.mayBeEncrypted) return ownBytes;
+  const sealedBytes = innerMtuBytes(linkMtuBytes, { ...kind, encrypted: true });
+  return ownBytes < IPV6_MTU_BYTES_MIN ? sealedBytes : Math.max(sealedBytes, IPV6_MTU_BYTES_MIN);
 }

@@ -1,5 +1,5 @@
 import { test } from 'tap';
-import { interfaceMtuBytes } from '../../../src/node/underlay/interface-mtu.ts';
+import { interfaceMtuBytes } from '../../../src/node/underlay/underlay.ts';
 
 test("a cluster's encryption takes 32 bytes of the MTU once, but never IPv6", (t) => {
   for (const [linkBytes, encrypted, mayBeEncrypted, expected] of [

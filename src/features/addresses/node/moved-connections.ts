@@ -1,6 +1,8 @@
+import { networkInterfaces } from 'node:os';
 import { setImmediate as endOfTurn } from 'node:timers/promises';
 import { mapConcurrently } from '../../../core/map-concurrently.ts';
 import { AddressWords } from '../../../core/net/address-words.ts';
+import { cidrAround, ipCidrContains } from '../../../core/net/cidr.ts';
 import { formatIp, type Ip, isIpv6, parseIp } from '../../../core/net/ip.ts';
 import { ETHERNET_HEADER_BYTES, TCP_ACK } from '../../../core/net/packet.ts';
 import type { Scope } from '../../../core/scope.ts';
@@ -39,7 +41,6 @@ import type { FlowRecord } from '../../../routing-mesh/flow-listing.ts';
 import type { FlowReader } from '../../../routing-mesh/flow-reader.ts';
 import { TCP_RESET_FRAME_BYTES_MAX, writeEmptySegment } from '../../../routing-mesh/replies.ts';
 import { HandshakeGate } from './handshake-gate.ts';
-import { localClientTest } from './local-clients.ts';
 import { type ProbeBudget, ProbePacer } from './probe-pacer.ts';
 import { sendIpPackets } from './raw-ip.ts';
 
@@ -377,4 +378,26 @@ function* probesOf(connections: Iterable<FlowEnds>): Generator<Probe> {
     const bytes = writeEmptySegment(new DataView(frame.buffer), 0, key, 0, TCP_ACK);
     yield { to: source, packet: frame.subarray(ETHERNET_HEADER_BYTES, bytes) };
   }
+}
+
+/**
+ * Returns a test for connections to floating addresses that pass this host whichever node holds the
+ * address. Their clients are the host itself, or on one of its other links, such as a bridge.
+ */
+function localClientTest(): (flow: TrackedFlow) => boolean {
+  const links = Object.values(networkInterfaces()).map((all = []) =>
+    all.map(({ address, cidr }) => {
+      const own = parseIp(address);
+      return { own, subnet: cidrAround(own, Number(cidr?.split('/')[1] ?? 0)) };
+    }),
+  );
+  const owned = new Set(links.flat().map(({ own }) => own));
+  const linkOf = (ip: Ip) =>
+    links.find((link) => link.some(({ subnet }) => ipCidrContains(subnet, ip)));
+  return ({ original, reply }) => {
+    // The replies also go to the host's own address if the host masquerades the client.
+    if (owned.has(reply.destination)) return true;
+    const link = linkOf(original.source);
+    return link !== undefined && link !== linkOf(original.destination);
+  };
 }

@@ -1,17 +1,22 @@
+import { type FSWatcher, watch } from 'node:fs';
 import { join, resolve } from 'node:path';
+import { setTimeout as delay } from 'node:timers/promises';
 import { refused, usageError } from '../../../cli/common/cli-error.ts';
 import type { Cli, WeftCommand } from '../../../cli/common/command.ts';
 import { flag, type Parsed } from '../../../cli/common/flags.ts';
 import type { Terminal } from '../../../cli/common/terminal.ts';
 import { nonEmpty } from '../../../cli/common/values.ts';
 import { ANNOTATIONS_CAPABILITY } from '../calls/plugin-config.ts';
-import { followDirectory } from './directory-changes.ts';
 import { InstallError } from './install-error.ts';
 import { chainPlugin, unchainPlugin } from './plugin-chain.ts';
 import { hasPlugin, installPlugin, removeUnusedCopies, uninstallPlugin } from './plugin-copy.ts';
 import { pluginFiles } from './plugin-files.ts';
 import { PLUGIN_NAME } from './plugin-list.ts';
 
+/** Interval between passes without an event. inotify misses a new directory and a link's target. */
+const POLL_MS = 5_000;
+/** Minimum interval between passes, in case another program keeps undoing their work. */
+const PAUSE_MS = 100;
 const BIN_DIR = flag(
   '--bin-dir <path>',
   "Directory of the runtime's plugins",
@@ -122,4 +127,38 @@ function rethrow(action: string): (error: unknown) => never {
 
 function isSystemError(error: unknown): error is NodeJS.ErrnoException {
   return error instanceof Error && 'syscall' in error;
+}
+
+/** Calls `pass` at once and after every change in a directory, until SIGTERM or SIGINT arrives. */
+async function followDirectory(directory: string, pass: () => Promise<void>): Promise<void> {
+  let isStopped = false;
+  let changed = new AbortController();
+  const stop = (): void => {
+    isStopped = true;
+    changed.abort();
+  };
+  process.on('SIGTERM', stop).on('SIGINT', stop);
+  try {
+    while (!isStopped) {
+      changed = new AbortController();
+      const watcher = tryWatch(directory, () => changed.abort());
+      try {
+        await pass();
+        await delay(PAUSE_MS);
+        await delay(POLL_MS, undefined, { signal: changed.signal }).catch(() => {});
+      } finally {
+        watcher?.close();
+      }
+    }
+  } finally {
+    process.off('SIGTERM', stop).off('SIGINT', stop);
+  }
+}
+
+function tryWatch(directory: string, onChange: () => void): FSWatcher | undefined {
+  try {
+    return watch(directory, onChange).on('error', onChange);
+  } catch {
+    return undefined; // The directory does not exist yet, or the host has no free inotify watch.
+  }
 }

@@ -1,9 +1,11 @@
 import { compareNames } from '../../../core/natural-order.ts';
 import { isFinished } from '../../../manager/state/task-states.ts';
 import type {
+  ClusterUsage,
   DashboardState,
   FloatingRow,
   NodeRow,
+  RouteRow,
   ServiceRow,
   TaskRow,
   Viewer,
@@ -13,15 +15,17 @@ import type {
   ClusterReport,
   DashboardEvent,
   ReportedTask,
+  RouteCounts,
 } from '../../../protocol/messages/dashboard-messages.ts';
+import { LATENCY_BOUNDS_MS, STATUS_CLASSES } from '../../../protocol/messages/request-counts.ts';
 import type { ListedRule } from '../../../protocol/messages/rule-messages.ts';
+import { rounded, sumUsage, type UsageSeries } from '../../../protocol/messages/usage-series.ts';
+import { routeName } from '../../../protocol/options/http-routes.ts';
 import type { NetworkAssignment, ServiceAssignment } from '../../../protocol/session-protocol.ts';
 import { addressesOf, portText } from './cluster-report.ts';
-import { clusterUsage } from './cluster-usage.ts';
 import { clusterHealth } from './health-findings.ts';
 import { EVENTS_MAX } from './node-journal.ts';
 import type { Observation } from './report-collector.ts';
-import { routeRows } from './route-rows.ts';
 import { serviceFinding } from './service-findings.ts';
 import { hasFailed, type KnownTask, lastFailures, taskEvents } from './task-history.ts';
 import { trafficOf } from './traffic-edges.ts';
@@ -284,4 +288,58 @@ function notesOf(
   });
   if (leader !== undefined || observations.length === 0) return notes;
   return ['No leader has answered, so the desired replicas are unknown.', ...notes];
+}
+
+/**
+ * Collects the series of tasks, and adds them up by service and node. A service has no sum while
+ * one of its running tasks is not measured, such as a task of an older or silent node.
+ */
+function clusterUsage(answering: readonly Observation[], tasks: readonly TaskRow[]): ClusterUsage {
+  const reports = answering.flatMap(({ node, last }) =>
+    last?.report.usage ? { id: node.id, tasks: last.report.tasks, usage: last.report.usage } : [],
+  );
+  const measured = new Set(reports.flatMap((report) => report.tasks.map(({ id }) => id)));
+  const started = tasks.filter(({ state }) => state === 'running' || state === 'starting');
+  const startedIds = new Set(started.map(({ id }) => id));
+  const partial = new Set(started.filter(({ id }) => !measured.has(id)).map((one) => one.service));
+  const all = reports.flatMap(({ usage }) => usage);
+  return {
+    tasks: all
+      .filter(({ id }) => startedIds.has(id))
+      .map(({ id, cpus, memoryBytes }): [string, UsageSeries] => [id, { cpus, memoryBytes }]),
+    services: [...Map.groupBy(all, ({ service }) => service)]
+      .filter(([service]) => !partial.has(service))
+      .map(([service, parts]) => [service, sumUsage(parts)]),
+    nodes: reports.map(({ id, usage }) => [id, sumUsage(usage)]),
+  };
+}
+
+/** Lists all HTTP routes, and adds up their requests at the nodes that answer. */
+function routeRows(
+  services: readonly ServiceAssignment[],
+  answering: readonly Observation[],
+): RouteRow[] {
+  const reported = answering.flatMap(({ last }) => {
+    const { periodMs = 0, routes = [] } = last?.report.http ?? {};
+    return routes.map((counts) => ({ ...counts, seconds: Math.max(1, periodMs / 1_000) }));
+  });
+  const byRoute = Map.groupBy(reported, ({ route, service }) => `${service} ${route}`);
+  return services.flatMap(({ name: service, http }) =>
+    (http?.routes ?? []).map((one): RouteRow => {
+      const route = routeName(one);
+      const parts = byRoute.get(`${service} ${route}`) ?? [];
+      // The nodes' periods differ, so only rates add up.
+      const rateOf = (read: (part: RouteCounts) => number | undefined): number =>
+        parts.reduce((sum, part) => sum + (read(part) ?? 0) / part.seconds, 0);
+      const within = (buckets: number): number =>
+        rateOf(({ latencies }) => latencies.slice(0, buckets).reduce((a, b) => a + b, 0));
+      const rates = STATUS_CLASSES.map((_, at) => rounded(rateOf(({ classes }) => classes[at])));
+      const row = { route, service, port: one.port, rates };
+      const answered = within(LATENCY_BOUNDS_MS.length + 1);
+      if (answered === 0) return row;
+      const meanMs = rounded(rateOf(({ latencySumMs }) => latencySumMs) / answered);
+      const p99Ms = LATENCY_BOUNDS_MS.find((_, at) => within(at + 1) >= 0.99 * answered);
+      return { ...row, latency: { meanMs, p99Ms } };
+    }),
+  );
 }

@@ -1,6 +1,11 @@
 import { setMaxListeners } from 'node:events';
 import { mapConcurrently } from '../../../core/map-concurrently.ts';
+import { nearestName } from '../../../core/nearest-name.ts';
+import { ipWords, isIpv6, parseIp } from '../../../core/net/ip.ts';
+import { PROTO_TCP, PROTO_UDP } from '../../../core/net/packet.ts';
 import type { RefusedClient } from '../../../io/nftables/published-port-table.ts';
+import type { Named } from '../../../node/common/find-named.ts';
+import { LocalApiError } from '../../../node/common/local-api-error.ts';
 import { type NodeQueries, requireLive } from '../../../node/queries/node-queries.ts';
 import type { EjectionLookup } from '../../../protocol/messages/ejection.ts';
 import {
@@ -10,15 +15,18 @@ import {
   type FlowNotice,
   type FlowQueryResult,
 } from '../../../protocol/messages/flow-messages.ts';
-import type { RecordedFlow } from '../../../protocol/messages/flow-record.ts';
-import { type FlowTerms, formatFlowTerms } from '../../../protocol/messages/flow-terms.ts';
+import type { PartyNames, RecordedFlow } from '../../../protocol/messages/flow-record.ts';
+import {
+  type FlowTerms,
+  formatFlowTerms,
+  partyNameMatcher,
+  partyNamesOf,
+} from '../../../protocol/messages/flow-terms.ts';
 import type { PairStatistics } from '../../../protocol/pair-statistics.ts';
-import type { FlowEvent } from '../../../routing-mesh/connections/flow-event.ts';
+import { FlowEvent } from '../../../routing-mesh/connections/flow-event.ts';
 import { FlowFollower, missingNotice } from './flow-follower.ts';
 import { BATCH_FLOWS_MAX, byTime, FlowHistory, type FlowHistoryDeps } from './flow-history.ts';
 import { PartyDirectory, type PartyDirectoryDeps } from './party-directory.ts';
-import { portRefusalEvent } from './port-refusal-event.ts';
-import { requireKnownNames } from './term-names.ts';
 
 /** Maximum time for which a follower's request waits for a record. */
 const WAIT_MS = 4_000;
@@ -157,4 +165,60 @@ export class Flows {
     }
     return batch;
   }
+}
+
+/** Describes a client that a restricted port has refused, as the data plane describes its refusals. */
+function portRefusalEvent({ address, sourcePort, port }: RefusedClient, nowMs: number): FlowEvent {
+  const event = new FlowEvent();
+  event.kind = 'refused';
+  event.refusal = 'restricted-port';
+  event.startMs = nowMs;
+  event.timeMs = nowMs;
+  event.protocol = port.protocol === 'tcp' ? PROTO_TCP : PROTO_UDP;
+  event.client.set(...ipWords(address));
+  event.clientPort = sourcePort;
+  event.server.set(...ipWords(parseIp((isIpv6(address) && port.vip6) || port.vip)));
+  event.serverPort = port.targetPort;
+  event.isOrigin = true;
+  event.isFromHost = true;
+  return event;
+}
+
+interface KnownNames {
+  readonly parties: () => readonly PartyNames[];
+  readonly networks: readonly Named[];
+  readonly nodes: readonly Named[];
+  /** Records that the terms have selected. They can name things that no longer exist. */
+  readonly flows: readonly RecordedFlow[];
+}
+
+/**
+ * Checks the names in terms, except patterns, because a misspelled one would look like no traffic.
+ *
+ * @throws {LocalApiError} 404 with the first unknown name, and a similar name if there is one
+ */
+function requireKnownNames(terms: FlowTerms, known: KnownNames): void {
+  const { flows, networks, nodes } = known;
+  const names = partyNamesOf(terms);
+  const recorded = flows.flatMap(({ source, destination }) => [source, destination]);
+  const parties = names.length === 0 ? [] : [...known.parties(), ...recorded];
+  const partyNames = parties.flatMap(({ name, task }) => [name, task ?? name]);
+  const unmatched = names.filter((name) => !parties.some(partyNameMatcher([name])));
+  requireAmong('a service, task or container', unmatched, partyNames);
+  requireAmong('a network', terms.network, [
+    ...networks.map(({ name }) => name),
+    ...flows.map(({ network }) => network),
+  ]);
+  requireAmong('a node', terms.node, [
+    ...nodes.flatMap(({ id, name }) => [id, name]),
+    ...recorded.flatMap(({ node = '', nodeId = '' }) => [node, nodeId]),
+  ]);
+}
+
+function requireAmong(kind: string, names: readonly string[] = [], known: readonly string[]): void {
+  const name = names.find((one) => !one.includes('*') && !known.includes(one));
+  if (name === undefined) return;
+  const nearest = nearestName(name, [...new Set(known)].filter(Boolean));
+  const hint = nearest === undefined ? '' : `: did you mean ${nearest}?`;
+  throw new LocalApiError(404, `Cannot find ${kind} named ${JSON.stringify(name)}${hint}`);
 }

@@ -1,7 +1,7 @@
 import { test } from 'tap';
 import { SILENT_LOG } from '../../../../src/core/capabilities.ts';
 import type { Diagnostics } from '../../../../src/features/diagnostics/node/diagnostics.ts';
-import { diagnosticsApi } from '../../../../src/features/diagnostics/node/diagnostics-api.ts';
+import { diagnosticsApi } from '../../../../src/features/diagnostics/node/diagnostics-feature.ts';
 import { localApi } from '../../../../src/host/local-api.ts';
 import { LocalApiError } from '../../../../src/node/common/local-api-error.ts';
 import type {

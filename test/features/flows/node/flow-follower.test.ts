@@ -1,6 +1,6 @@
 import { type Test, test } from 'tap';
 import { RING_ROWS } from '../../../../src/features/flows/node/flow-history.ts';
-import { flowRecordsApi } from '../../../../src/features/flows/node/flow-records-api.ts';
+import { flowRecordsApi } from '../../../../src/features/flows/node/flows-feature.ts';
 import type { FlowQueryResult } from '../../../../src/protocol/messages/flow-messages.ts';
 import { parseFlowTerms } from '../../../../src/protocol/messages/flow-terms.ts';
 import { eventually } from '../../../support/lab/cluster.ts';
