@@ -11,7 +11,6 @@ const READERS = [
   'docker-refusals.ts',
   'etcd-credentials.ts',
   'etcd-error.ts',
-  'source-route.ts',
   'task-errors.ts',
   // The others test for a path, for words that a worker may show, and for grammar.
   'image-resolver.ts',
