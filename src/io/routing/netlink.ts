@@ -62,6 +62,8 @@ const read = promisify(readCallback);
 const write = promisify(writeCallback);
 /** Shared buffer for synchronous reads. The data is copied out right after each read. */
 const directBuffer = new Uint8Array(BUFFER_BYTES);
+/** Buffer for the next asynchronous read. An idle thread would not collect a new one for each. */
+let spareBuffer: Uint8Array | undefined;
 
 /** Type, flags and payload of one netlink message. */
 export interface NetlinkMessage {
@@ -93,8 +95,6 @@ export class NetlinkSocket {
   /** Number of the last request. A kept descriptor may still hold the response to an earlier one. */
   static #sequence = 0;
   readonly #fd: number;
-  /** Buffer for asynchronous reads. Allocated on demand, because long responses are rare. */
-  #poolBuffer: Uint8Array | undefined;
 
   /** @param fd - Descriptor that the caller closes. */
   constructor(fd: number) {
@@ -156,8 +156,10 @@ export class NetlinkSocket {
   }
 
   async #readInPool(): Promise<Uint8Array> {
-    this.#poolBuffer ??= new Uint8Array(BUFFER_BYTES);
-    const { buffer, bytesRead } = await read(this.#fd, this.#poolBuffer, 0, BUFFER_BYTES, null);
+    const buffer = spareBuffer ?? new Uint8Array(BUFFER_BYTES);
+    spareBuffer = undefined;
+    const { bytesRead } = await read(this.#fd, buffer, 0, BUFFER_BYTES, null);
+    spareBuffer = buffer;
     return buffer.slice(0, bytesRead);
   }
 }
