@@ -41,11 +41,10 @@ test('only the listed files search a message', (t) => {
 
 test('an expected failure has a code', (t) => {
   const plain = sources.filter(({ text }) => /new Error\(\s*['`]Cannot /.test(text));
-  // The dashboard's page shows every error alike.
   t.same(
     plain.map(({ name }) => name),
-    ['live-cluster.ts'],
-    'use operationFailed()',
+    [],
+    'use operationFailed(), or invariant() for a bug',
   );
   t.end();
 });

@@ -1,4 +1,5 @@
 import { Command, Help, type Option, type ParseOptionsResult } from 'commander';
+import { invariant } from '../../core/invariant.ts';
 import { capitalize } from '../../core/phrases.ts';
 import { parseBoolean } from '../../protocol/options/host-config-values.ts';
 import type { AgentClient } from './agent-client.ts';
@@ -42,7 +43,7 @@ export class WeftCommand extends Command {
   /** Places the subcommands that `define` adds behind the subcommand `name`. */
   insertAfter(name: string, define: () => void): void {
     const at = this.commands.findIndex((command) => command.name() === name);
-    if (at < 0) throw new Error(`Cannot add to ${this.name()}: expected a subcommand ${name}`);
+    invariant(at >= 0, `${this.name()} has the subcommand ${name}`);
     const later = this.commands.splice(at + 1);
     define();
     this.commands.push(...later);

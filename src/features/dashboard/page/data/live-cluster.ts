@@ -2,6 +2,7 @@
 import { batch, type Signal, signal } from '@preact/signals';
 import { type Context, createContext } from 'preact';
 import { useContext, useEffect, useState } from 'preact/hooks';
+import { invariant } from '../../../../core/invariant.ts';
 import type { DashboardState, StateUpdate } from '../../../../protocol/dashboard-types.ts';
 import { AgentError, DashboardClient, describeError } from './dashboard-client.ts';
 
@@ -78,7 +79,7 @@ export const ClusterContext: Context<LiveCluster | undefined> = createContext<
 /** Returns the cluster of the surrounding {@link ClusterContext}. */
 export function useCluster(): LiveCluster {
   const cluster = useContext(ClusterContext);
-  if (cluster === undefined) throw new Error('Cannot find the cluster: expected a ClusterContext');
+  invariant(cluster !== undefined, 'the page provides a ClusterContext');
   return cluster;
 }
 
