@@ -28,6 +28,7 @@ import { EndpointInterfaces } from './tasks/endpoint-interfaces.ts';
 import type { RuntimeIo } from './tasks/node-tasks.ts';
 import { setSourceRoute } from './tasks/source-route.ts';
 import { FastPath } from './underlay/fast-path.ts';
+import { QueueDrops } from './underlay/queue-drops.ts';
 import type { DataPlaneIo } from './underlay/underlay.ts';
 
 export interface SystemIoOptions {
@@ -92,6 +93,7 @@ function systemDataPlane(
     openFastPath: (options) => FastPath.open({ log, fdStore }, options),
     openRecorder: (bytes, recordsFd) => new RecorderMemory(fdStore, bytes, recordsFd),
     openSockets: (any, port, count) => underlaySockets(fdStore, any, port, count),
+    queueDrops: (sockets) => new QueueDrops(sockets),
     threads: (length) => threads ?? Array.from({ length }, () => new PacketThread()),
     watchRoom: (scope) => watchRoom(runDir, scope),
     removeTables: () => removeFlowFiles(runDir),

@@ -1,5 +1,6 @@
 import { closeSync, openSync } from 'node:fs';
 import { operationFailed } from '../../core/coded-error.ts';
+import type { Public } from '../../core/public.ts';
 import { prepareNetnsThread } from '../../io/linux/netns-descriptors.ts';
 import {
   closeTap,
@@ -62,7 +63,7 @@ export interface EndpointInterface {
 
 export interface EndpointInterfacesDeps extends PortTapDeps {
   readonly fastPath: Pick<FastPath, 'programs' | 'serves'>;
-  readonly queueDrops: QueueDrops;
+  readonly queueDrops: Public<QueueDrops>;
 }
 
 /** Makes a veth if the fast path serves the network, else a TAP. An interface keeps its kind. */

@@ -1,5 +1,6 @@
 import { setImmediate } from 'node:timers/promises';
 import type { Log } from '../../core/capabilities.ts';
+import type { Public } from '../../core/public.ts';
 import { Serial } from '../../core/serial.ts';
 import { keptNameOf, type TapOpener } from '../../io/linux/tap-opener.ts';
 import { watchInterfaces } from '../../io/routing/interface-watch.ts';
@@ -18,7 +19,7 @@ export interface EndpointVethsDeps {
   /** Number of queues of a TAP: one per packet thread. */
   readonly queues: number;
   readonly fastPath: Pick<FastPath, 'programs'>;
-  readonly queueDrops: QueueDrops;
+  readonly queueDrops: Public<QueueDrops>;
 }
 
 /** Callbacks to the user of a veth. Each receives the index of the host's end. */

@@ -19,7 +19,7 @@ import { Encryption, encryptedPeers } from './encryption.ts';
 import type { FastPath, FastPathOptions } from './fast-path.ts';
 import { PathMonitor } from './path-monitor.ts';
 import { PeerSlots } from './peer-slots.ts';
-import { QueueDrops } from './queue-drops.ts';
+import type { QueueDrops } from './queue-drops.ts';
 import { hasNat, SitePaths } from './site-paths.ts';
 
 /** Threads, sockets and memory of a data plane. All but the threads outlive the agent. */
@@ -28,6 +28,7 @@ export interface DataPlaneIo extends TablesIo {
   openRecorder(bytes: number, recordsFd: number | undefined): RecorderMemory;
   /** Returns at least `count` sockets of the data path port. */
   openSockets(anyAddress: Ip, port: number, count: number): readonly number[];
+  queueDrops(sockets: readonly number[]): Public<QueueDrops>;
   threads(count: number): readonly PacketThread[];
   /** Warns, until `scope` closes, when the tables lack room. */
   watchRoom(scope: Scope): void;
@@ -65,7 +66,7 @@ export class UnderlayTransport {
   readonly paths: PathMonitor;
   readonly encryption: Encryption;
   readonly site: SitePaths;
-  readonly queueDrops: QueueDrops;
+  readonly queueDrops: Public<QueueDrops>;
   /** True if the MTU of every network must leave room for encryption. */
   encryptsEveryNetwork = false;
   /** No child of the node's scope, because handshakes go on until the packet threads stop. */
@@ -95,7 +96,7 @@ export class UnderlayTransport {
     this.fastPath = scope.own(fastPath);
     this.recorder = recorder && scope.own(recorder);
     this.dataPlane = scope.own(dataPlane);
-    this.queueDrops = new QueueDrops(sockets);
+    this.queueDrops = deps.io.dataPlane.queueDrops(sockets);
     this.#underlayMtuBytes = underlayMtuBytes;
     this.#ipv6 = isIpv6(parseIp(advertiseAddress));
     const apply = (commands: readonly DataPlaneCommand[]) => dataPlane.apply(commands);
