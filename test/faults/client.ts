@@ -18,7 +18,7 @@ import { type Orders, type Pace, Traffic } from './traffic.ts';
  * Until V8 has compiled the code of all agents and clients, two cores cannot carry the traffic at
  * its fixed rate. The probes take that long.
  */
-const PACE: Pace = { tickMs: 200, probeRounds: 20 };
+const PACE: Pace = { tickMs: 200, ticksPerRequest: 3, probeRounds: 20 };
 
 const [journalPath = '', ordersPath = ''] = process.argv.slice(2);
 const { TASK: client = '', SERVICE: service = '', NODE: node = '' } = process.env;

@@ -193,9 +193,19 @@ export type Event =
 
 export type EventOf<Kind extends Event['kind']> = Extract<Event, { readonly kind: Kind }>;
 
+/** Events of each history by kind, and the number of those that are sorted in. */
+const INDEXES = new WeakMap<readonly Event[], { count: number; byKind: Map<string, Event[]> }>();
+
+/** A history may only grow. The result then grows with it. */
 export function eventsOf<Kind extends Event['kind']>(
   history: readonly Event[],
   kind: Kind,
-): EventOf<Kind>[] {
-  return history.filter((event): event is EventOf<Kind> => event.kind === kind);
+): readonly EventOf<Kind>[] {
+  const index = INDEXES.get(history) ?? { count: 0, byKind: new Map<string, Event[]>() };
+  INDEXES.set(history, index);
+  for (; index.count < history.length; index.count++) {
+    const event = history[index.count]!;
+    if (!index.byKind.get(event.kind)?.push(event)) index.byKind.set(event.kind, [event]);
+  }
+  return (index.byKind.get(kind) ?? []) as EventOf<Kind>[];
 }

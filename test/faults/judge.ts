@@ -1,6 +1,7 @@
 // Judges the history of a fault run by the ten guarantees.
 import { ANSWER_MS, PROXY_DELAY_MS } from './bounds.ts';
 import { holdersOf } from './exchange-path.ts';
+import type { Violation } from './guarantees.ts';
 import { type Count, type Event, eventsOf, type Route, trafficName } from './history.ts';
 import {
   GUARDED,
@@ -16,31 +17,11 @@ import { movedClients } from './sticky-judge.ts';
 import { type TaskLife, Timeline } from './timeline.ts';
 import { guaranteeBrokenBy } from './traffic-judge.ts';
 
-export const GUARANTEES = {
-  1: 'A connection breaks only if an end has ended, a rule forbids it, or its node was lost',
-  2: 'A planned operation fails no request',
-  3: 'No forbidden packet arrives after the command has returned with success',
-  4: 'A sticky client keeps a living task',
-  5: 'No healthy task is stopped by a fault that is shorter than its grace time',
-  6: "weft's count of connections equals the tasks' sockets",
-  7: 'Nothing is left after the removal of all services',
-  8: 'A task finds every acknowledged write on its volume, and no predecessor still writes',
-  9: 'No plaintext travels between sites',
-  10: 'A removed node neither serves the cluster nor reaches its tasks',
-  run: 'The run is complete, has enough traffic of each kind, and no agent crashes',
-  overloaded: 'The machine keeps up with the run',
-} as const;
-
-export interface Violation {
-  readonly guarantee: keyof typeof GUARANTEES;
-  readonly text: string;
-  /** Events that prove the violation. */
-  readonly events: readonly Event[];
-}
-
 /** Minimum numbers of answered requests per second. The clients send at least 50, and 1.6 per kind. */
 const REQUEST_RATE_MIN = 20;
 const KIND_RATE_MIN = 0.25;
+/** Minimum for all requests of simulated clients, which send at least 15. */
+const SIMULATED_RATE_MIN = 6;
 /** Limits of the machine's stalls. Longer ones are faults that the plan does not have. */
 const STALL_MS_MAX = 3_000;
 const STALLED_SHARE_MAX = 0.2;
@@ -250,9 +231,10 @@ function thinTraffic(timeline: Timeline): Violation[] {
     const text = `${name}: ${count} answers, expected at least ${min}`;
     return count < min ? [{ guarantee: 'run', text, events: [] }] : [];
   };
+  const rateMin = timeline.plan.isSimulated ? SIMULATED_RATE_MIN : REQUEST_RATE_MIN;
   const kinds = Map.groupBy(requests, ({ style, route }) => trafficName(style, route));
   return [
-    ...demand('all requests', requests.length, REQUEST_RATE_MIN),
+    ...demand('all requests', requests.length, rateMin),
     ...[...kinds].flatMap(([name, { length }]) => demand(name, length, KIND_RATE_MIN)),
   ];
 }

@@ -6,9 +6,11 @@ import { existsSync } from 'node:fs';
 import { parseArgs } from 'node:util';
 import { canMakeLab } from '../support/lab/lab.ts';
 import { run } from './driver.ts';
+import { countOf, parseSeeds, refuse } from './flags.ts';
+import type { Violation } from './guarantees.ts';
 import type { Event } from './history.ts';
 import { Journal } from './journal.ts';
-import { judge, type Violation } from './judge.ts';
+import { judge } from './judge.ts';
 import { drawPlan } from './plan.ts';
 import { explain, summarize } from './report.ts';
 
@@ -26,26 +28,6 @@ const { values: flags } = parseArgs({
     judge: { type: 'string' },
   },
 });
-
-function refuse(message: string): never {
-  console.error(message);
-  process.exit(2);
-}
-
-function countOf(flag: 'seconds' | 'busy-loops' | 'jobs', min: number): number {
-  const text = flags[flag];
-  if (/^\d+$/.test(text) && Number(text) >= min) return Number(text);
-  return refuse(`Cannot use --${flag} "${text}": expected a whole number of at least ${min}`);
-}
-
-function parseSeeds(text: string): number[] {
-  return text.split(',').flatMap((part) => {
-    const [, first, last = first] = /^(\d+)(?:-(\d+))?$/.exec(part) ?? [];
-    const length = Number(last) - Number(first) + 1;
-    if (!(length > 0)) refuse(`Cannot use --seeds "${text}": expected a list such as 1-30,42`);
-    return Array.from({ length }, (_, index) => Number(first) + index);
-  });
-}
 
 /** Prints a result in one write, so that concurrent runs do not mix their lines. */
 function print(history: readonly Event[], violations: readonly Violation[], evidence?: string) {
@@ -80,9 +62,9 @@ if (flags.judge !== undefined) {
 } else {
   const seeds = parseSeeds(flags.seeds);
   const [seconds, jobs, loops] = [
-    countOf('seconds', 1),
-    countOf('jobs', 1),
-    countOf('busy-loops', 0),
+    countOf('seconds', flags.seconds, 1),
+    countOf('jobs', flags.jobs, 1),
+    countOf('busy-loops', flags['busy-loops'], 0),
   ];
   if (!canMakeLab()) refuse('Cannot start a fault run: expected root');
   for (let loop = 0; loop < loops; loop++)

@@ -193,9 +193,14 @@ class Dice {
 }
 
 /** Draws a plan whose steps usually take `seconds`. A longer plan begins like a shorter one. */
-export function drawPlan(seed: number, seconds: number, isAcrossSites = false): Plan {
+export function drawPlan(
+  seed: number,
+  seconds: number,
+  isAcrossSites = false,
+  managersMax = 3,
+): Plan {
   const dice = new Dice(seed);
-  const managers = isAcrossSites ? 3 : dice.pick([1, 3]);
+  const managers = isAcrossSites ? 3 : Math.min(dice.pick([1, 3]), managersMax);
   const count = dice.between(isAcrossSites ? 4 : 3, 5);
   const engines = dice.chance(1 / 3) ? 2 : 0;
   const nodes = Array.from({ length: count }, (_, index) => ({

@@ -1,6 +1,8 @@
 // Formats the result of a fault run.
+
+import { GUARANTEES, type Violation } from './guarantees.ts';
 import { type Event, eventsOf } from './history.ts';
-import { GUARANTEES, measureStalls, type Violation } from './judge.ts';
+import { measureStalls } from './judge.ts';
 import { hasSites, OUTSIDE } from './plan.ts';
 import { Timeline } from './timeline.ts';
 

@@ -1,8 +1,8 @@
 // Finds the sticky clients that meet another task although their own task is usable.
 import { REACTION_MS } from './bounds.ts';
 import { entryOutagesOf } from './exchange-path.ts';
+import type { Violation } from './guarantees.ts';
 import { type Exchange, eventsOf } from './history.ts';
-import type { Violation } from './judge.ts';
 import { resetsNode } from './outages.ts';
 import { NEVER, overlap, prolong, type Span } from './spans.ts';
 import type { TaskLife, Timeline } from './timeline.ts';

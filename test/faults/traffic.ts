@@ -17,8 +17,6 @@ export interface Orders {
   readonly sources: Readonly<Record<4 | 6, readonly string[]>>;
 }
 
-/** Number of ticks per request on each route. */
-const TICKS_PER_REQUEST = 3;
 /** Timeout of a probe, after which the next probe begins. */
 const PROBE_TIMEOUT_MS = 2_000;
 const PORT_MIN = 10_000;
@@ -27,6 +25,8 @@ const PORT_MAX = 60_000;
 export interface Pace {
   /** Interval between the messages of a long connection or UDP flow. */
   readonly tickMs: number;
+  /** Number of ticks per request on each route. */
+  readonly ticksPerRequest: number;
   /** Number of probes per route, each round after the answers to the previous one. */
   readonly probeRounds: number;
 }
@@ -74,9 +74,10 @@ export class Traffic {
 
   /** Sends the judged traffic. Afterwards, only the connections that weft counts stay open. */
   async run(): Promise<void> {
+    const { ticksPerRequest } = this.#pace;
     for (let tick = 0; this.#orders().phase === 'running'; tick++) {
-      const hasRequests = tick % TICKS_PER_REQUEST === 0;
-      if (hasRequests) this.#openConnections(tick / TICKS_PER_REQUEST);
+      const hasRequests = tick % ticksPerRequest === 0;
+      if (hasRequests) this.#openConnections(tick / ticksPerRequest);
       for (const [{ hostName }, connection] of this.#lasting.long)
         if (hasRequests || hostName === undefined) void connection.ask();
       this.#sendDatagrams();

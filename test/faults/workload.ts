@@ -22,7 +22,7 @@ import type { Orders } from './traffic.ts';
 /** Port of server.c. */
 export const SERVER_PORT = 7;
 const HTTP_PORT = 80;
-/** Global services without traffic. With the client, they give each node twelve endpoints. */
+/** Global services without traffic. With the client, they give each node twelve real interfaces. */
 const FILLERS = ['filler1', 'filler2', 'filler3'];
 const NETWORK_OPTIONS = {
   fast: {},
@@ -71,7 +71,7 @@ export class Workload {
     if (this.#hasProxy) await create('/weft/http/enable', { Runtime: 'process', Acme: false });
     for (const service of bed.plan.services) await create('/services/create', this.#spec(service));
     if (hasVolume(bed.plan)) await create('/services/create', this.#statefulSpec());
-    for (const name of FILLERS) {
+    for (const name of bed.plan.isSimulated ? [] : FILLERS) {
       const command = [...programs.server, '1', '0'];
       await create('/services/create', this.#globalSpec(name, command));
     }
@@ -101,8 +101,12 @@ export class Workload {
   /** Waits until all nodes are ready, no update runs, and exactly the desired tasks serve. */
   async settle(): Promise<void> {
     await this.#bed.until('the cluster has settled', async () => {
-      const obstacles = await this.#nodeObstacles();
-      return obstacles.length > 0 ? obstacles : await this.#taskObstacles();
+      // The leader's view comes first, because one question costs less than one to each agent.
+      for (const find of [this.#nodeObstacles, this.#serviceObstacles, this.#agentObstacles]) {
+        const obstacles = await find.call(this);
+        if (obstacles.length > 0) return obstacles;
+      }
+      return [];
     });
   }
 
@@ -128,26 +132,25 @@ export class Workload {
   async #nodeObstacles(): Promise<string[]> {
     const obstacles: string[] = [];
     for (const node of await this.#bed.call<readonly Node[]>('GET', '/nodes')) {
-      const { name, agent } = this.#bed.node(node.Description?.Hostname ?? '');
-      const { cluster, gossip } = await statusOf(agent);
+      const name = node.Description?.Hostname;
       const condition = node.Status.Absence ?? node.Status.State;
       if (condition !== 'ready') obstacles.push(`${name} is ${condition}`);
       if (node.Status.Conditions !== undefined) obstacles.push(`${name} is sick`);
       if (node.ManagerStatus?.Reachability === 'unreachable') obstacles.push(`${name} cannot lead`);
-      if (cluster?.connected !== true) obstacles.push(`${name} has no session`);
-      const alive = gossip?.members.filter(({ state }) => state === 'alive').length;
-      if (alive !== this.#bed.nodes.length) obstacles.push(`${name} sees ${alive} live members`);
     }
     return obstacles;
   }
 
-  async #taskObstacles(): Promise<string[]> {
+  async #serviceObstacles(): Promise<string[]> {
     const bed = this.#bed;
     const services = await bed.call<readonly Service[]>('GET', '/services', {
       query: { status: 'true' },
     });
-    const filters = JSON.stringify({ 'desired-state': ['running'] });
-    const desired = await bed.call<readonly Task[]>('GET', '/tasks', { query: { filters } });
+    const updates = services
+      .filter(({ UpdateStatus }) => /updating|rollback_started/.test(UpdateStatus?.State ?? ''))
+      .map(({ Spec, UpdateStatus }) => `${Spec.Name}: ${UpdateStatus?.Message}`);
+    if (updates.length > 0) return updates;
+    const desired = await this.#desiredTasks();
     const ready = new Set(eventsOf(bed.journal.read(), 'ready').map(({ task }) => task));
     // HAProxy records nothing. Its task runs once it has the routes.
     const proxy = services.find(({ Spec }) => Spec.Name === HTTP_PROXY_NAME);
@@ -157,16 +160,36 @@ export class Workload {
       .filter(({ ID, Status }) => Status.State !== 'running' || !ready.has(ID))
       .map(({ ID, Status }) => `task ${ID} is ${Status.State}, and not ready ${Status.Err ?? ''}`);
     for (const { ID, Spec, UpdateStatus, ServiceStatus } of services) {
-      const count = desired.filter(({ ServiceID }) => ServiceID === ID).length;
+      const own = desired.filter(({ ServiceID }) => ServiceID === ID);
+      const count = own.length;
+      const isOld = (task: Task) => task.Spec.ForceUpdate !== Spec.TaskTemplate.ForceUpdate;
+      const isSurplus = count > (Spec.Mode?.Replicated?.Replicas ?? count);
+      // The leader's next pass begins an update or a scaling. A canary's pause keeps both versions.
+      if (UpdateStatus?.State !== 'paused' && (isSurplus || own.some(isOld))) {
+        obstacles.push(`${Spec.Name} has tasks that its spec does not ask for`);
+      }
       if (count < Math.max(ServiceStatus?.DesiredTasks ?? 0, 1)) {
         obstacles.push(`${Spec.Name} has only ${count} tasks`);
       }
-      if (/updating|rollback_started/.test(UpdateStatus?.State ?? '')) {
-        obstacles.push(`${Spec.Name}: ${UpdateStatus?.Message}`);
-      }
     }
-    for (const { name, agent } of bed.nodes) {
-      for (const { id, state } of (await statusOf(agent)).tasks ?? []) {
+    return obstacles;
+  }
+
+  #desiredTasks(): Promise<readonly Task[]> {
+    const filters = JSON.stringify({ 'desired-state': ['running'] });
+    return this.#bed.call('GET', '/tasks', { query: { filters } });
+  }
+
+  async #agentObstacles(): Promise<string[]> {
+    const { nodes } = this.#bed;
+    const desired = await this.#desiredTasks();
+    const obstacles: string[] = [];
+    for (const { name, agent } of nodes) {
+      const { cluster, gossip, tasks = [] } = await statusOf(agent);
+      if (cluster?.connected !== true) obstacles.push(`${name} has no session`);
+      const alive = gossip?.members.filter(({ state }) => state === 'alive').length;
+      if (alive !== nodes.length) obstacles.push(`${name} sees ${alive} live members`);
+      for (const { id, state } of tasks) {
         const isSurplus = state === 'running' && !desired.some(({ ID }) => ID === id);
         if (isSurplus) obstacles.push(`task ${id} still runs on ${name}`);
       }

@@ -1,0 +1,20 @@
+// Reads the flags of the suites `faults` and `simulation`.
+
+export function refuse(message: string): never {
+  console.error(message);
+  process.exit(2);
+}
+
+export function countOf(flag: string, text: string, min: number): number {
+  if (/^\d+$/.test(text) && Number(text) >= min) return Number(text);
+  return refuse(`Cannot use --${flag} "${text}": expected a whole number of at least ${min}`);
+}
+
+export function parseSeeds(text: string): number[] {
+  return text.split(',').flatMap((part) => {
+    const [, first, last = first] = /^(\d+)(?:-(\d+))?$/.exec(part) ?? [];
+    const length = Number(last) - Number(first) + 1;
+    if (!(length > 0)) refuse(`Cannot use --seeds "${text}": expected a list such as 1-30,42`);
+    return Array.from({ length }, (_, index) => Number(first) + index);
+  });
+}
