@@ -93,6 +93,7 @@ const SLOW_FILES = [
   'runtime/{process-runtime,task-executor,task-log,task-privileges}',
   'runtime/docker/docker-runtime',
   'scripts/{bundle-libraries,check-selection,run,run-pool,run-tests}',
+  'simulation/*',
   'store/{state-key,store-backup,store-copy,store-etcd,store-sqlite}',
   'store/etcd/{etcd-client,etcd-failures,etcd-member,late-failure,leadership,member-process}',
   'store/etcd/peer-tunnels',
@@ -168,6 +169,10 @@ export const SUITES = {
       'fault runs: [--sites] [--seeds LIST] [--seconds N] [--jobs N] [--busy-loops N] [--judge FILE]',
     programs: { conntrack: { package: 'conntrack', for: 'fault runs' } },
     run: (_, flags) => runNode('test/faults/main.ts', ...flags),
+  },
+  simulation: {
+    about: 'fault runs on a simulated cluster: [--seeds LIST] [--seconds N] [--jobs N] [--keep]',
+    run: (_, flags) => runNode('test/simulation/main.ts', ...flags),
   },
   soak: {
     about: 'two hours of churn, in which no agent may grow: [--minutes N]',

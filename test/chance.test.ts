@@ -13,6 +13,7 @@ const EXCEPTIONS = {
   'test/chance.test.ts': 'has the patterns',
   'test/support/unique.ts': 'makes names',
   'test/faults/': 'has its own seeds, which fix the plan but not the traffic',
+  'test/simulation/': 'has its own seeds, which also replace Math.random',
   'test/e2e/cluster/gossip-node.ts': 'stands in for an agent',
   'test/support/programs/data-plane-host.ts': 'stands in for an agent',
   'test/support/traffic/test-client.ts': 'sends payloads that must differ between processes',

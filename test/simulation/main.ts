@@ -1,0 +1,76 @@
+// Runs the seeds of `npm test -- --suite simulation`, and prints one line for each.
+// docs/internals/testing.md describes the flags.
+import { fork } from 'node:child_process';
+import { once } from 'node:events';
+import { mkdirSync, writeFileSync } from 'node:fs';
+import { availableParallelism, tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { parseArgs } from 'node:util';
+import { countOf, parseSeeds } from '../faults/flags.ts';
+import { explain, summarize } from '../faults/report.ts';
+import type { Simulated } from './simulate.ts';
+
+interface Result {
+  readonly seed: number;
+  readonly isOk: boolean;
+  readonly simulatedMs: number;
+  readonly cpuMs: number;
+}
+
+const { values: flags } = parseArgs({
+  options: {
+    seeds: { type: 'string', default: '1-30' },
+    seconds: { type: 'string', default: '600' },
+    jobs: { type: 'string', default: `${availableParallelism()}` },
+    keep: { type: 'boolean', default: false },
+  },
+});
+const seconds = countOf('seconds', flags.seconds, 1);
+
+function saveEvidence(seed: number, { history, log }: Simulated): string {
+  const folder = join(tmpdir(), 'weft-simulation', `seed-${seed}`);
+  const events = history.map((event) => JSON.stringify(event));
+  mkdirSync(folder, { recursive: true });
+  writeFileSync(join(folder, 'history.jsonl'), `${events.join('\n')}\n`);
+  writeFileSync(join(folder, 'agents.log'), `${log.join('\n')}\n`);
+  return folder;
+}
+
+async function runSeed(seed: number): Promise<Result> {
+  const { digestOf, drawSimulatedPlan, simulate } = await import('./simulate.ts');
+  const before = process.cpuUsage();
+  const run = await simulate(drawSimulatedPlan(seed, seconds));
+  const { user, system } = process.cpuUsage(before);
+  const { history, violations } = run;
+  const isOk = violations.length === 0;
+  const lines = [`${summarize(history, violations)}, digest ${digestOf(run)}`];
+  if (!isOk) lines.push(explain(history, violations));
+  if (!isOk || flags.keep) lines.push(`History and logs: ${saveEvidence(seed, run)}`);
+  console.log(lines.join('\n'));
+  const simulatedMs = history.at(-1)!.atMs - history[0]!.atMs;
+  return { seed, isOk, simulatedMs, cpuMs: (user + system) / 1_000 };
+}
+
+/** Keeps each process for many seeds, because V8 needs some runs to optimize the code. */
+async function runInProcesses(seeds: number[], jobs: number): Promise<void> {
+  const results: Result[] = [];
+  const work = async () => {
+    const child = fork(import.meta.filename, process.argv.slice(2));
+    child.once('exit', (status) => status === 0 || process.exit(1));
+    for (let seed = seeds.shift(); seed !== undefined; seed = seeds.shift()) {
+      child.send(seed);
+      results.push((await once(child, 'message'))[0]);
+    }
+    child.disconnect();
+  };
+  await Promise.all(Array.from({ length: Math.min(jobs, seeds.length) }, work));
+  const sum = (key: 'simulatedMs' | 'cpuMs') => results.reduce((all, one) => all + one[key], 0);
+  const failed = results.filter(({ isOk }) => !isOk).map(({ seed }) => seed);
+  console.log(`${Math.round(sum('simulatedMs') / sum('cpuMs'))} simulated seconds per CPU second`);
+  console.log(`${results.length - failed.length} passed, ${failed.length} failed ${failed}`.trim());
+  process.exitCode = failed.length === 0 ? 0 : 1;
+}
+
+if (process.send === undefined)
+  await runInProcesses(parseSeeds(flags.seeds), countOf('jobs', flags.jobs, 1));
+else process.on('message', async (seed: number) => process.send!(await runSeed(seed)));
