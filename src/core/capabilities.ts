@@ -39,3 +39,6 @@ export const SILENT_LOG: Log = {
   error: () => {},
   child: () => SILENT_LOG,
 };
+
+/** Public members of a class. Unlike the class itself, an object of another class can have this type. */
+export type Public<Instance> = Pick<Instance, keyof Instance>;

@@ -12,3 +12,7 @@ export class CodedError<Detail extends { readonly code: string }> extends Error 
 export function operationFailed(message: string, options?: ErrorOptions): Error {
   return new CodedError({ code: 'OPERATION_FAILED' }, message, options);
 }
+
+export function errorText(error: unknown): string {
+  return error instanceof Error ? error.message : String(error);
+}

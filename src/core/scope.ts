@@ -1,6 +1,6 @@
 import { type Backoff, backoffMs } from './backoff.ts';
 import type { CancelSchedule, Clock, Log, Schedule } from './capabilities.ts';
-import { errorText } from './error-text.ts';
+import { errorText } from './coded-error.ts';
 import { Serial } from './serial.ts';
 
 const LOOP_BACKOFF: Backoff = [250, 30_000];

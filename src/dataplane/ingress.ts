@@ -1,6 +1,6 @@
+import type { Public } from '../core/capabilities.ts';
 import type { ChecksumKernel } from '../core/net/checksum.ts';
 import { PROTO_TCP, TCP_SYN } from '../core/net/packet.ts';
-import type { Public } from '../core/public.ts';
 import type { Arena } from '../io/linux/arena.ts';
 import { VNET_HEADER_BYTES } from '../io/linux/tap.ts';
 import type { VxlanReceiver } from '../io/linux/vxlan-socket.ts';

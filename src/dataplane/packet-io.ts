@@ -1,6 +1,6 @@
 import { type MessagePort, receiveMessageOnPort } from 'node:worker_threads';
+import type { Public } from '../core/capabilities.ts';
 import { isIpv6 } from '../core/net/ip.ts';
-import type { Public } from '../core/public.ts';
 import { collectIfDue, IdleGc } from '../io/idle-gc.ts';
 import { Arena } from '../io/linux/arena.ts';
 import type { SendCalls } from '../io/linux/datagram-queue.ts';

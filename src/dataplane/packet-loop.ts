@@ -1,5 +1,5 @@
 import type { Clock } from '../core/capabilities.ts';
-import { errorText } from '../core/error-text.ts';
+import { errorText } from '../core/coded-error.ts';
 import { type ChecksumKernel, loadChecksumKernel } from '../core/net/checksum.ts';
 import { isIpv6 } from '../core/net/ip.ts';
 import type { Arena } from '../io/linux/arena.ts';

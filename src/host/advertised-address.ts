@@ -1,6 +1,5 @@
 import type { Log } from '../core/capabilities.ts';
-import { operationFailed } from '../core/coded-error.ts';
-import { errorText } from '../core/error-text.ts';
+import { errorText, operationFailed } from '../core/coded-error.ts';
 import { isSameFamily } from '../core/net/cidr.ts';
 import { formatHostPort, isIpAddress, isLoopback, parseIp, splitHostPort } from '../core/net/ip.ts';
 import type { Scope } from '../core/scope.ts';

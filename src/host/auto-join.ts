@@ -1,7 +1,7 @@
 import { existsSync } from 'node:fs';
 import * as z from 'zod';
 import { type Backoff, backoffMs } from '../core/backoff.ts';
-import { errorText } from '../core/error-text.ts';
+import { errorText } from '../core/coded-error.ts';
 import { isIpAddress, parseIp } from '../core/net/ip.ts';
 import type { Scope } from '../core/scope.ts';
 import { readBoundedFile } from '../io/bounded-file.ts';

@@ -1,5 +1,5 @@
 import type { CancelSchedule } from '../core/capabilities.ts';
-import { errorText } from '../core/error-text.ts';
+import { errorText } from '../core/coded-error.ts';
 import { Scope } from '../core/scope.ts';
 import type { PacketThread } from '../dataplane/packet-thread.ts';
 import { FEATURES } from '../features/feature-list.ts';

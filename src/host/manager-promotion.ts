@@ -4,10 +4,10 @@
  */
 
 import { setTimeout as delay } from 'node:timers/promises';
-import { abortable } from '../core/abortable.ts';
 import type { Log } from '../core/capabilities.ts';
 import { invariant } from '../core/invariant.ts';
 import { splitHostPort } from '../core/net/ip.ts';
+import { abortable } from '../core/promises.ts';
 import { advertisedAddressOf, type Underlay } from '../io/host-facts.ts';
 import { HttpError } from '../io/http/http-client.ts';
 import { portHolders } from '../io/linux/listeners.ts';

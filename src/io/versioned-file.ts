@@ -1,5 +1,5 @@
 import type { z } from 'zod';
-import { errorText } from '../core/error-text.ts';
+import { errorText } from '../core/coded-error.ts';
 import { latestVersion, type Migration, migrate, NewerFormatError } from '../core/migration.ts';
 import { Serial } from '../core/serial.ts';
 import { type Disk, SYSTEM_DISK } from './disk.ts';

@@ -1,4 +1,4 @@
-import type { Public } from '../core/public.ts';
+import type { Public } from '../core/capabilities.ts';
 import type { Scope } from '../core/scope.ts';
 import type { Disk } from '../io/disk.ts';
 import type { FdStore } from '../io/linux/fd-store.ts';

@@ -1,5 +1,5 @@
+import type { Public } from '../core/capabilities.ts';
 import { formatIp } from '../core/net/ip.ts';
-import type { Public } from '../core/public.ts';
 import type { Scope } from '../core/scope.ts';
 import { Serial } from '../core/serial.ts';
 import type { DataPlane } from '../dataplane/data-plane.ts';

@@ -1,6 +1,6 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import type { Clock } from '../core/capabilities.ts';
-import { errorText } from '../core/error-text.ts';
+import { errorText } from '../core/coded-error.ts';
 import { TIMER_MS_MAX } from '../io/system.ts';
 import type { HealthCheckAssignment } from '../protocol/session-protocol.ts';
 import type { CommandRun } from './bounded-command.ts';

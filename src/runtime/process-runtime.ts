@@ -3,7 +3,7 @@ import { mkdir, readdir, rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import type { Clock, Log } from '../core/capabilities.ts';
-import { errorText } from '../core/error-text.ts';
+import { errorText } from '../core/coded-error.ts';
 import { invariant } from '../core/invariant.ts';
 import { readBootId } from '../io/disk.ts';
 import { createNetns, deleteNetns, NETNS_PREFIX, netnsPath } from '../io/linux/netns.ts';

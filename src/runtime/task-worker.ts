@@ -1,7 +1,6 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import type { Clock, Log } from '../core/capabilities.ts';
-import { operationFailed } from '../core/coded-error.ts';
-import { errorText } from '../core/error-text.ts';
+import { errorText, operationFailed } from '../core/coded-error.ts';
 import { Serial } from '../core/serial.ts';
 import type { ExecCommand } from '../protocol/docker/exec-command.ts';
 import type { TaskAssignment, TaskStatusReport } from '../protocol/session-protocol.ts';

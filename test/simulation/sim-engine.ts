@@ -1,6 +1,6 @@
 // Models a Docker Engine at the calls of weft's client. Its containers and volumes survive a boot.
 
-import { abortable } from '../../src/core/abortable.ts';
+import { abortable } from '../../src/core/promises.ts';
 import type { EngineEvent } from '../../src/io/docker/engine-objects.ts';
 import type { EngineWatcherDeps } from '../../src/io/docker/engine-watcher.ts';
 import type { EngineVolume, ListedRun, RunClient } from '../../src/io/docker/run-client.ts';

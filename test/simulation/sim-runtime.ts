@@ -1,4 +1,4 @@
-import type { Public } from '../../src/core/public.ts';
+import type { Public } from '../../src/core/capabilities.ts';
 import type { RuntimeIo } from '../../src/node/tasks/node-tasks.ts';
 import type { TaskAssignment } from '../../src/protocol/session-protocol.ts';
 import type { SecretStore } from '../../src/runtime/secret-store.ts';

@@ -1,4 +1,4 @@
-import { mapConcurrently } from '../../core/map-concurrently.ts';
+import { mapConcurrently } from '../../core/promises.ts';
 import type { NodeVolume } from '../../protocol/messages/volume-messages.ts';
 import { type AgentClient, REQUESTS_AT_ONCE } from '../common/agent-client.ts';
 import { refused } from '../common/cli-error.ts';

@@ -1,4 +1,4 @@
-import { errorText } from '../../core/error-text.ts';
+import { errorText } from '../../core/coded-error.ts';
 import { refused } from './cli-error.ts';
 import type { Cli } from './command.ts';
 import type { Terminal } from './terminal.ts';

@@ -13,7 +13,7 @@ import {
 } from 'node:http2';
 import type { Socket } from 'node:net';
 import type { Duplex } from 'node:stream';
-import { errorText } from '../../core/error-text.ts';
+import { errorText } from '../../core/coded-error.ts';
 import { shellCommand } from '../../core/shell-words.ts';
 import { HttpError, type Tunnel } from '../../io/http/http-client.ts';
 

@@ -1,4 +1,4 @@
-import { mapConcurrently } from '../../core/map-concurrently.ts';
+import { mapConcurrently } from '../../core/promises.ts';
 import { isGlobal, isJob } from '../../protocol/docker/service-spec.ts';
 import {
   type AgentClient,

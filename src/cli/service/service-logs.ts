@@ -1,6 +1,6 @@
 import { escapeControls } from '../../core/control-characters.ts';
-import { mapConcurrently } from '../../core/map-concurrently.ts';
 import { countOf, shortId } from '../../core/phrases.ts';
+import { mapConcurrently } from '../../core/promises.ts';
 import { frameText, readFrames, STDERR } from '../../protocol/docker/docker-frames.ts';
 import {
   type AgentClient,

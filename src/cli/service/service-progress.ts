@@ -1,5 +1,5 @@
-import { mapConcurrently } from '../../core/map-concurrently.ts';
 import { countOf } from '../../core/phrases.ts';
+import { mapConcurrently } from '../../core/promises.ts';
 import { imageVolumeWarning } from '../../protocol/docker/named-volumes.ts';
 import { accessLabelsOf } from '../../protocol/options/access-labels.ts';
 import { runtimeOf } from '../../protocol/options/runtimes.ts';

@@ -199,14 +199,12 @@ async function announceRecovery(
     if (rivals.length === 0) return;
     const side = { recovery, managers: managerAddresses(state, undefined) };
     for (let at = 0; at < rivals.length && !term.isClosed; at += ANNOUNCEMENTS_MAX) {
-      const sent = rivals
-        .slice(at, at + ANNOUNCEMENTS_MAX)
-        .map((rival) =>
-          new ManagerClient(rival, trust).call(PEER_ROUTES.RecoveryAnnounce, {
-            body: side,
-            signal: AbortSignal.any([term.signal]),
-          }),
-        );
+      const sent = rivals.slice(at, at + ANNOUNCEMENTS_MAX).map((rival) =>
+        new ManagerClient(rival, trust).call(PEER_ROUTES.RecoveryAnnounce, {
+          body: side,
+          signal: AbortSignal.any([term.signal]),
+        }),
+      );
       await Promise.allSettled(sent); // Ignore failed recovery notices: most recipients are down or are not managers.
     }
     await term.pause(backoffMs(ANNOUNCE_BACKOFF, round));

@@ -1,4 +1,4 @@
-import { errorText } from '../../core/error-text.ts';
+import { errorText } from '../../core/coded-error.ts';
 import type { Scope } from '../../core/scope.ts';
 import { StoreError } from '../../core/store-error.ts';
 import { within } from '../../io/system.ts';

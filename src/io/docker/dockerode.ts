@@ -5,9 +5,9 @@ import type { Socket } from 'node:net';
 import { inspect } from 'node:util';
 import type Docker from 'dockerode';
 import * as z from 'zod';
-import { abortable } from '../../core/abortable.ts';
 import { operationFailed } from '../../core/coded-error.ts';
 import { LineSplitter } from '../../core/json-lines.ts';
+import { abortable } from '../../core/promises.ts';
 import { isApiVersion, TESTED_API_VERSION } from './api-version.ts';
 import { type Engine, limitResponse } from './engine.ts';
 

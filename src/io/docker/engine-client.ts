@@ -1,6 +1,6 @@
 import type Docker from 'dockerode';
 import * as z from 'zod';
-import { abortable } from '../../core/abortable.ts';
+import { abortable } from '../../core/promises.ts';
 import {
   callEngine,
   type EngineConnection,

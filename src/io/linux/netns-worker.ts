@@ -1,4 +1,4 @@
-import { errorText } from '../../core/error-text.ts';
+import { errorText } from '../../core/coded-error.ts';
 import { serveRequests } from '../threads/serve-requests.ts';
 import { SyscallError } from './ffi.ts';
 import { type Opened, openWanted, runInNetns, type Wanted } from './run-in-netns.ts';

@@ -16,8 +16,8 @@ import {
   writeFileSync,
 } from 'node:fs';
 import { basename, dirname, join, normalize } from 'node:path';
+import { errorText } from '../../core/coded-error.ts';
 import { append } from '../../core/collections.ts';
-import { errorText } from '../../core/error-text.ts';
 import { chdir, check, chroot, close, open, SyscallError, setns, unshare } from './ffi.ts';
 import { O_CLOEXEC } from './kernel-constants.ts';
 import {

@@ -1,4 +1,4 @@
-import { errorText } from '../../core/error-text.ts';
+import { errorText } from '../../core/coded-error.ts';
 import type { CertificateOrder, RootAuthority } from '../../protocol/pki/authority.ts';
 import { serveRequests } from '../threads/serve-requests.ts';
 import { crossSign, issue, newRoot } from './certificate-signing.ts';

@@ -1,5 +1,5 @@
 import type { Context, Hono } from 'hono';
-import { errorText } from '../../core/error-text.ts';
+import { errorText } from '../../core/coded-error.ts';
 import {
   invalid,
   isLogUnavailable,

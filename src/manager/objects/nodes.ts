@@ -1,4 +1,4 @@
-import { errorText } from '../../core/error-text.ts';
+import { errorText } from '../../core/coded-error.ts';
 import { isSameFamily } from '../../core/net/cidr.ts';
 import { formatIp, type Ip, isIpv6, isLoopback, parseIp } from '../../core/net/ip.ts';
 import type { NodeAvailability, NodeRole, NodeState } from '../../protocol/docker/docker-api.ts';

@@ -1,4 +1,4 @@
-import { errorText } from '../../core/error-text.ts';
+import { errorText } from '../../core/coded-error.ts';
 import type { NodeRole } from '../../protocol/docker/docker-api.ts';
 import { invalid, ManagerError, nodeRemoved } from '../../protocol/http/manager-error.ts';
 import { validityFrom } from '../../protocol/pki/certificate-life.ts';

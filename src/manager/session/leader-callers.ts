@@ -1,5 +1,5 @@
 import type { Context, HonoRequest } from 'hono';
-import { errorText } from '../../core/error-text.ts';
+import { errorText } from '../../core/coded-error.ts';
 import type { NodeRole } from '../../protocol/docker/docker-api.ts';
 import { ManagerError } from '../../protocol/http/manager-error.ts';
 import { parseBody } from '../../protocol/http/request-body.ts';

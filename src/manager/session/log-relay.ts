@@ -1,6 +1,6 @@
 import * as z from 'zod';
 import type { CancelSchedule, Random } from '../../core/capabilities.ts';
-import { errorText } from '../../core/error-text.ts';
+import { errorText } from '../../core/coded-error.ts';
 import { readLines } from '../../core/json-lines.ts';
 import type { Scope } from '../../core/scope.ts';
 import {

@@ -1,4 +1,4 @@
-import { errorText } from '../../core/error-text.ts';
+import { errorText } from '../../core/coded-error.ts';
 import { invalid, preconditionFailed } from '../../protocol/http/manager-error.ts';
 import type { CertificateMaker } from '../../protocol/pki/authority.ts';
 import { ROOT_LIFE_MIN_MS } from '../../protocol/pki/certificate-life.ts';

@@ -1,5 +1,4 @@
-import { operationFailed } from '../../core/coded-error.ts';
-import { errorText } from '../../core/error-text.ts';
+import { errorText, operationFailed } from '../../core/coded-error.ts';
 import { ipCidrContains, isSameFamily, isUnspecified, parseIpCidr } from '../../core/net/cidr.ts';
 import { formatIp, isIpAddress, isLoopback, parseIp } from '../../core/net/ip.ts';
 import { findUnderlay, hostAddresses, type Underlay } from '../../io/host-facts.ts';

@@ -1,5 +1,5 @@
+import type { Public } from '../../core/capabilities.ts';
 import { formatIp, type Ip, parseIp } from '../../core/net/ip.ts';
-import type { Public } from '../../core/public.ts';
 import type { Scope } from '../../core/scope.ts';
 import type { Listener } from '../../io/linux/listeners.ts';
 import type {

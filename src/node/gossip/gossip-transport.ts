@@ -2,8 +2,7 @@ import type { RemoteInfo, Socket as UdpSocket } from 'node:dgram';
 import { once } from 'node:events';
 import { isIPv6, type Server, type Socket } from 'node:net';
 import type { Clock, Log } from '../../core/capabilities.ts';
-import { operationFailed } from '../../core/coded-error.ts';
-import { errorText } from '../../core/error-text.ts';
+import { errorText, operationFailed } from '../../core/coded-error.ts';
 import type {
   AskEffect,
   Effect,

@@ -1,6 +1,6 @@
 // weft's routing tables, and the commands that bring the kernel to a desired state.
 
-import { errorText } from '../../core/error-text.ts';
+import { errorText } from '../../core/coded-error.ts';
 import { GATEWAY_MAC, type Ipv4, parseCidr } from '../../core/net/address.ts';
 import { linkLocalOf } from '../../core/net/address-words.ts';
 import { cidrOfOne, formatIpCidr, hostBitsOf, type IpCidr } from '../../core/net/cidr.ts';

@@ -1,6 +1,6 @@
 import { isDeepStrictEqual } from 'node:util';
+import type { Public } from '../../core/capabilities.ts';
 import { operationFailed } from '../../core/coded-error.ts';
-import type { Public } from '../../core/public.ts';
 import type { Loop } from '../../core/scope.ts';
 import type { hostResolverAddresses } from '../../io/host-resolvers.ts';
 import type { PortRefusals } from '../../io/nftables/published-port-table.ts';

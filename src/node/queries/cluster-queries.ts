@@ -1,10 +1,9 @@
 import type { Socket } from 'node:net';
 import { Hono } from 'hono';
-import { abortable } from '../../core/abortable.ts';
 import type { Log } from '../../core/capabilities.ts';
 import { escapeControls } from '../../core/control-characters.ts';
 import { REQUEST_ROUND_TRIPS, type RoundTripOf } from '../../core/distance.ts';
-import { mapConcurrently } from '../../core/map-concurrently.ts';
+import { abortable, mapConcurrently } from '../../core/promises.ts';
 import { isLive, type MemberView } from '../../gossip/member.ts';
 import { decodeTags, isWeftMeta, QUERIES_TAG } from '../../gossip/member-tags.ts';
 import { ConnectionPool } from '../../io/http/connection-pool.ts';

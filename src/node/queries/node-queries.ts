@@ -1,5 +1,4 @@
-import { CodedError } from '../../core/coded-error.ts';
-import { errorText } from '../../core/error-text.ts';
+import { CodedError, errorText } from '../../core/coded-error.ts';
 import type { MemberState } from '../../gossip/member.ts';
 import type { Handlers } from '../../protocol/http/route-server.ts';
 import type { NodeIdentity } from '../../protocol/pki/node-identity.ts';

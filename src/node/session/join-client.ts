@@ -1,4 +1,4 @@
-import { errorText } from '../../core/error-text.ts';
+import { errorText } from '../../core/coded-error.ts';
 import { splitHostPort } from '../../core/net/ip.ts';
 import { HttpError, UNAUTHORIZED } from '../../io/http/http-client.ts';
 import { remoteAuthority } from '../../io/pki/remote-authority.ts';

@@ -1,5 +1,5 @@
 import { backoffMs } from '../../core/backoff.ts';
-import { errorText } from '../../core/error-text.ts';
+import { errorText } from '../../core/coded-error.ts';
 import { splitHostPort } from '../../core/net/ip.ts';
 import type { Scope } from '../../core/scope.ts';
 import { HttpError, UNAUTHORIZED } from '../../io/http/http-client.ts';

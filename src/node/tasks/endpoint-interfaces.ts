@@ -1,6 +1,6 @@
 import { closeSync, openSync } from 'node:fs';
+import type { Public } from '../../core/capabilities.ts';
 import { operationFailed } from '../../core/coded-error.ts';
-import type { Public } from '../../core/public.ts';
 import { prepareNetnsThread } from '../../io/linux/netns-descriptors.ts';
 import {
   closeTap,

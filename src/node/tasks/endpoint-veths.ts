@@ -1,6 +1,5 @@
 import { setImmediate } from 'node:timers/promises';
-import type { Log } from '../../core/capabilities.ts';
-import type { Public } from '../../core/public.ts';
+import type { Log, Public } from '../../core/capabilities.ts';
 import { Serial } from '../../core/serial.ts';
 import { keptNameOf, type TapOpener } from '../../io/linux/tap-opener.ts';
 import { watchInterfaces } from '../../io/routing/interface-watch.ts';

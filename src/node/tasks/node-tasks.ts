@@ -1,5 +1,5 @@
+import type { Public } from '../../core/capabilities.ts';
 import { parseIpv4 } from '../../core/net/address.ts';
-import type { Public } from '../../core/public.ts';
 import type { Scope } from '../../core/scope.ts';
 import type { Disk } from '../../io/disk.ts';
 import { usedContents } from '../../protocol/assignment-changes.ts';

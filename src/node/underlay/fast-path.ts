@@ -1,6 +1,6 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import type { Log } from '../../core/capabilities.ts';
-import { errorText } from '../../core/error-text.ts';
+import { errorText } from '../../core/coded-error.ts';
 import { type Ip, parseIp } from '../../core/net/ip.ts';
 import { Serial } from '../../core/serial.ts';
 import type { DataPlane } from '../../dataplane/data-plane.ts';

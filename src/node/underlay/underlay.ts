@@ -1,6 +1,5 @@
-import type { Random } from '../../core/capabilities.ts';
+import type { Public, Random } from '../../core/capabilities.ts';
 import { type Ip, isIpv6, parseIp, parseIpv6 } from '../../core/net/ip.ts';
-import type { Public } from '../../core/public.ts';
 import { Scope } from '../../core/scope.ts';
 import type { RecorderMemory } from '../../dataplane/capture/capture-memory.ts';
 import type { DataPlaneCommand } from '../../dataplane/commands.ts';

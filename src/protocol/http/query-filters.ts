@@ -1,4 +1,4 @@
-import { errorText } from '../../core/error-text.ts';
+import { errorText } from '../../core/coded-error.ts';
 import { malformed } from './manager-error.ts';
 
 /** Accepted values by filter name. A listed object must match one value of each filter. */

@@ -1,6 +1,6 @@
 import * as z from 'zod';
 import type { Log } from '../../core/capabilities.ts';
-import { errorText } from '../../core/error-text.ts';
+import { errorText } from '../../core/coded-error.ts';
 import { isLargeInteger, parseExactJson } from '../../core/int64.ts';
 import { isZeroValue } from '../common-spec.ts';
 import { isUnknownKey, isUnsupportedField } from './closed-object.ts';

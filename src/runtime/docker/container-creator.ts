@@ -1,5 +1,5 @@
-import { abortable } from '../../core/abortable.ts';
 import type { Log } from '../../core/capabilities.ts';
+import { abortable } from '../../core/promises.ts';
 import type { RunClient, VolumeRequest } from '../../io/docker/run-client.ts';
 import type { Mount } from '../../protocol/docker/container-spec.ts';
 import {

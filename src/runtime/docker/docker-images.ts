@@ -1,4 +1,4 @@
-import { errorText } from '../../core/error-text.ts';
+import { errorText } from '../../core/coded-error.ts';
 import type { Scope } from '../../core/scope.ts';
 import { EngineError } from '../../io/docker/engine.ts';
 import type { PullProgress, RunClient } from '../../io/docker/run-client.ts';

@@ -1,7 +1,6 @@
-import { abortable } from '../../core/abortable.ts';
 import type { Clock, Log } from '../../core/capabilities.ts';
 import { invariant } from '../../core/invariant.ts';
-import { mapConcurrently } from '../../core/map-concurrently.ts';
+import { abortable, mapConcurrently } from '../../core/promises.ts';
 import { Serial } from '../../core/serial.ts';
 import { EngineError } from '../../io/docker/engine.ts';
 import { EngineRefusal } from '../../io/docker/engine-client.ts';

@@ -1,5 +1,5 @@
 import type { Clock, Log } from '../../core/capabilities.ts';
-import { mapConcurrently } from '../../core/map-concurrently.ts';
+import { mapConcurrently } from '../../core/promises.ts';
 import type { EngineEvent } from '../../io/docker/engine-objects.ts';
 import type { EngineWatcher } from '../../io/docker/engine-watcher.ts';
 import type { ListedRun, RunClient } from '../../io/docker/run-client.ts';

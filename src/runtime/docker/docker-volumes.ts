@@ -1,6 +1,6 @@
 import { stat } from 'node:fs/promises';
 import { dirname } from 'node:path';
-import { abortable } from '../../core/abortable.ts';
+import { abortable } from '../../core/promises.ts';
 import type { Loop } from '../../core/scope.ts';
 import { Serial } from '../../core/serial.ts';
 import { EngineError } from '../../io/docker/engine.ts';

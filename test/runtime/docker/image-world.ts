@@ -1,8 +1,8 @@
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import type { Test } from 'tap';
-import { abortable } from '../../../src/core/abortable.ts';
 import { SILENT_LOG } from '../../../src/core/capabilities.ts';
+import { abortable } from '../../../src/core/promises.ts';
 import { Scope } from '../../../src/core/scope.ts';
 import type { EngineImage, PullOptions } from '../../../src/io/docker/run-client.ts';
 import { listedName } from '../../../src/protocol/docker/image-names.ts';

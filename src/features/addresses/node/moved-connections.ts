@@ -1,10 +1,10 @@
 import { networkInterfaces } from 'node:os';
 import { setImmediate as endOfTurn } from 'node:timers/promises';
-import { mapConcurrently } from '../../../core/map-concurrently.ts';
 import { AddressWords } from '../../../core/net/address-words.ts';
 import { cidrAround, ipCidrContains } from '../../../core/net/cidr.ts';
 import { formatIp, type Ip, isIpv6, parseIp } from '../../../core/net/ip.ts';
 import { ETHERNET_HEADER_BYTES, TCP_ACK } from '../../../core/net/packet.ts';
+import { mapConcurrently } from '../../../core/promises.ts';
 import type { Scope } from '../../../core/scope.ts';
 import type { DataPlaneCommand } from '../../../dataplane/commands.ts';
 import {

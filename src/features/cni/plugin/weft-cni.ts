@@ -1,7 +1,7 @@
 // Entry point of the CNI plugin. A runtime starts the plugin for every container, also for those
 // that do not use weft. The plugin therefore imports no npm package.
 import { readFileSync, writeFileSync } from 'node:fs';
-import { errorText } from '../../../core/error-text.ts';
+import { errorText } from '../../../core/coded-error.ts';
 import {
   CNI_VERSIONS,
   decodeConfig,

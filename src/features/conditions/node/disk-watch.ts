@@ -1,4 +1,4 @@
-import { abortable } from '../../../core/abortable.ts';
+import { abortable } from '../../../core/promises.ts';
 import type { Scope } from '../../../core/scope.ts';
 import type { DiskProbe } from '../../../io/disk.ts';
 import { diskFault } from '../../../io/file-error.ts';

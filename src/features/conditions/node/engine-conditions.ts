@@ -1,4 +1,4 @@
-import { abortable } from '../../../core/abortable.ts';
+import { abortable } from '../../../core/promises.ts';
 import type { Scope } from '../../../core/scope.ts';
 import type { DiskSpace } from '../../../io/linux/file-system.ts';
 import type { Node } from '../../../node/node.ts';

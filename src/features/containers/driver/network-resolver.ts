@@ -1,5 +1,5 @@
 import type { Log } from '../../../core/capabilities.ts';
-import { errorText } from '../../../core/error-text.ts';
+import { errorText } from '../../../core/coded-error.ts';
 import type { EngineNetwork } from '../../../io/docker/engine-objects.ts';
 import type { NetworkAssignment } from '../../../protocol/session-protocol.ts';
 import { NETWORK_OPTION } from './address-pools.ts';

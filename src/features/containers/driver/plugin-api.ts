@@ -1,6 +1,6 @@
 import type { ZodType } from 'zod';
 import type { Log } from '../../../core/capabilities.ts';
-import { errorText } from '../../../core/error-text.ts';
+import { errorText } from '../../../core/coded-error.ts';
 import { LeaseError } from '../../../protocol/leased-address.ts';
 import { DriverError } from './driver-deps.ts';
 import {

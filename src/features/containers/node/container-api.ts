@@ -2,7 +2,7 @@
 // engine knows each overlay as a local network with an ID of its own. The engine validates the
 // requests, so whatever has an unexpected form passes unchanged.
 
-import { errorText } from '../../../core/error-text.ts';
+import { errorText } from '../../../core/coded-error.ts';
 import { parseExactJson } from '../../../core/int64.ts';
 import { parseJson } from '../../../core/json-values.ts';
 import { refusalOf } from '../../../io/docker/docker-proxy.ts';

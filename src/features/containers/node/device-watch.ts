@@ -1,5 +1,5 @@
-import { abortable } from '../../../core/abortable.ts';
 import { isSameJson } from '../../../core/json-values.ts';
+import { abortable } from '../../../core/promises.ts';
 import type { Loop, Scope } from '../../../core/scope.ts';
 import { isDevicePath, readNvidiaGpus } from '../../../io/docker/engine-devices.ts';
 import { enginePid, pathInEngine } from '../../../io/docker/engine-process.ts';

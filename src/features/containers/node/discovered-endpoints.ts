@@ -1,4 +1,4 @@
-import { errorText } from '../../../core/error-text.ts';
+import { errorText } from '../../../core/coded-error.ts';
 import { shortId } from '../../../core/phrases.ts';
 import type { Scope } from '../../../core/scope.ts';
 import type { EngineContainer } from '../../../io/docker/engine-objects.ts';

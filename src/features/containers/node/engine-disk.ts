@@ -1,4 +1,4 @@
-import { abortable } from '../../../core/abortable.ts';
+import { abortable } from '../../../core/promises.ts';
 import type { Loop, Scope } from '../../../core/scope.ts';
 import { EngineError } from '../../../io/docker/engine.ts';
 import { enginePid, pathInEngine } from '../../../io/docker/engine-process.ts';

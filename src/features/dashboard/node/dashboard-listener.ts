@@ -1,6 +1,6 @@
 import { randomBytes, timingSafeEqual } from 'node:crypto';
 import * as z from 'zod';
-import { errorText } from '../../../core/error-text.ts';
+import { errorText } from '../../../core/coded-error.ts';
 import { formatHostPort } from '../../../core/net/ip.ts';
 import type { Scope } from '../../../core/scope.ts';
 import type { Serial } from '../../../core/serial.ts';

@@ -1,5 +1,5 @@
 import type { Clock } from '../../../core/capabilities.ts';
-import { errorText } from '../../../core/error-text.ts';
+import { errorText } from '../../../core/coded-error.ts';
 import type { NodeQueries, QueriedNode } from '../../../node/queries/node-queries.ts';
 import {
   DASHBOARD_QUERIES,

@@ -1,4 +1,4 @@
-import { errorText } from '../../../core/error-text.ts';
+import { errorText } from '../../../core/coded-error.ts';
 import { stateOrder } from '../../../manager/state/task-states.ts';
 import type { DashboardState, LogMessage, TaskRow } from '../../../protocol/dashboard-types.ts';
 import { logRecords } from '../../../runtime/docker/docker-log.ts';

@@ -1,5 +1,5 @@
-import { abortable } from '../../../core/abortable.ts';
-import { errorText } from '../../../core/error-text.ts';
+import { errorText } from '../../../core/coded-error.ts';
+import { abortable } from '../../../core/promises.ts';
 import type { NodeQueries, QueriedNode } from '../../../node/queries/node-queries.ts';
 import { requireLive } from '../../../node/queries/node-queries.ts';
 import { RECORDER_QUERIES } from '../../../protocol/messages/recorder-messages.ts';

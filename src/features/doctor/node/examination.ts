@@ -1,5 +1,5 @@
-import { mapConcurrently } from '../../../core/map-concurrently.ts';
 import { parseIp } from '../../../core/net/ip.ts';
+import { mapConcurrently } from '../../../core/promises.ts';
 import { readOwnSysctl } from '../../../io/linux/sysctls.ts';
 import { kernelPathMtu } from '../../../io/linux/udp-socket.ts';
 import { hasIpsecPolicy } from '../../../io/routing/ipsec-policies.ts';

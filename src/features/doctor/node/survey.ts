@@ -1,5 +1,5 @@
 import { setTimeout as delay } from 'node:timers/promises';
-import { mapConcurrently } from '../../../core/map-concurrently.ts';
+import { mapConcurrently } from '../../../core/promises.ts';
 import { checkTcpPort } from '../../../io/tcp-checks.ts';
 import { findNamed } from '../../../node/common/find-named.ts';
 import {

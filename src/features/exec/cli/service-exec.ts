@@ -4,7 +4,7 @@ import type { Cli, WeftCommand } from '../../../cli/common/command.ts';
 import { flag, type Parsed } from '../../../cli/common/flags.ts';
 import type { StandardStreams } from '../../../cli/common/terminal.ts';
 import { findRunningTask } from '../../../cli/service/task-references.ts';
-import { errorText } from '../../../core/error-text.ts';
+import { errorText } from '../../../core/coded-error.ts';
 import { DockerExec } from '../../../io/docker/docker-exec.ts';
 import { HttpError } from '../../../io/http/http-client.ts';
 import { STDOUT } from '../../../protocol/docker/docker-frames.ts';

@@ -4,7 +4,7 @@
 import { randomBytes } from 'node:crypto';
 import type { Socket } from 'node:net';
 import * as z from 'zod';
-import { errorText } from '../../../core/error-text.ts';
+import { errorText } from '../../../core/coded-error.ts';
 import { type Infer, lazyObject } from '../../../core/schemas.ts';
 import type { Diversion, RawReply, RequestHead } from '../../../io/docker/docker-proxy.ts';
 import { hijack, readRawBody } from '../../../io/http/raw-exchange.ts';

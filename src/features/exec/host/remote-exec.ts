@@ -1,7 +1,7 @@
 import type { Socket } from 'node:net';
 import type { Duplex } from 'node:stream';
-import { abortable } from '../../../core/abortable.ts';
-import { errorText } from '../../../core/error-text.ts';
+import { errorText } from '../../../core/coded-error.ts';
+import { abortable } from '../../../core/promises.ts';
 import type { Scope } from '../../../core/scope.ts';
 import { taskName } from '../../../manager/state/lookup.ts';
 import type { TaskRecord } from '../../../manager/state/records.ts';

@@ -1,4 +1,4 @@
-import { errorText } from '../../../core/error-text.ts';
+import { errorText } from '../../../core/coded-error.ts';
 import { splitHostPort } from '../../../core/net/ip.ts';
 import type { Scope } from '../../../core/scope.ts';
 import { connectUpgraded } from '../../../io/http/upgrade.ts';

@@ -1,6 +1,6 @@
-import { abortable } from '../../../core/abortable.ts';
 import type { Clock } from '../../../core/capabilities.ts';
 import { missingSentence } from '../../../core/phrases.ts';
+import { abortable } from '../../../core/promises.ts';
 import { pause } from '../../../node/common/pause.ts';
 import {
   downError,

@@ -1,5 +1,5 @@
-import { abortable } from '../../../core/abortable.ts';
 import type { Clock, Random } from '../../../core/capabilities.ts';
+import { abortable } from '../../../core/promises.ts';
 import { pause } from '../../../node/common/pause.ts';
 import type { Cursor, FlowBatch, NewestFlows } from '../../../protocol/messages/flow-messages.ts';
 import type { RecordedFlow } from '../../../protocol/messages/flow-record.ts';

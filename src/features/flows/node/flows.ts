@@ -1,8 +1,8 @@
 import { setMaxListeners } from 'node:events';
-import { mapConcurrently } from '../../../core/map-concurrently.ts';
 import { nearestName } from '../../../core/nearest-name.ts';
 import { ipWords, isIpv6, parseIp } from '../../../core/net/ip.ts';
 import { PROTO_TCP, PROTO_UDP } from '../../../core/net/packet.ts';
+import { mapConcurrently } from '../../../core/promises.ts';
 import type { RefusedClient } from '../../../io/nftables/published-port-table.ts';
 import type { Named } from '../../../node/common/find-named.ts';
 import { LocalApiError } from '../../../node/common/local-api-error.ts';

@@ -4,7 +4,7 @@ import { AsyncLocalStorage } from 'node:async_hooks';
 import { createHash, generateKeyPairSync } from 'node:crypto';
 import { Agent } from 'node:https';
 import acme from 'acme-client';
-import { errorText } from '../../../core/error-text.ts';
+import { errorText } from '../../../core/coded-error.ts';
 import {
   type AcmeClient,
   AcmeError,

@@ -1,5 +1,5 @@
-import { abortable } from '../../../core/abortable.ts';
 import { isInRanges } from '../../../core/net/port-ranges.ts';
+import { abortable } from '../../../core/promises.ts';
 import type { Loop, Scope } from '../../../core/scope.ts';
 import type { WaitingClients } from '../../../dataplane/waiting-clients.ts';
 import type { AssignmentCache } from '../../../node/files/assignment-cache.ts';

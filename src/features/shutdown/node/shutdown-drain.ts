@@ -1,5 +1,4 @@
-import { operationFailed } from '../../../core/coded-error.ts';
-import { errorText } from '../../../core/error-text.ts';
+import { errorText, operationFailed } from '../../../core/coded-error.ts';
 import type { Scope } from '../../../core/scope.ts';
 import { HttpError } from '../../../io/http/http-client.ts';
 import type { ShutdownReport } from '../../../protocol/messages/host-messages.ts';

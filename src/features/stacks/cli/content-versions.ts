@@ -6,8 +6,8 @@
 import { type AgentClient, REQUESTS_AT_ONCE } from '../../../cli/common/agent-client.ts';
 import type { Content, Task } from '../../../cli/common/docker-types.ts';
 import { toBase64 } from '../../../core/base64.ts';
-import { mapConcurrently } from '../../../core/map-concurrently.ts';
 import { compareNames } from '../../../core/natural-order.ts';
+import { mapConcurrently } from '../../../core/promises.ts';
 import type { ContentKind } from '../../../protocol/docker/docker-api.ts';
 import {
   DATA_NAME_LENGTH_MAX,

@@ -8,7 +8,7 @@ import type { Service } from '../../../cli/common/docker-types.ts';
 import type { Terminal } from '../../../cli/common/terminal.ts';
 import type { WaitTarget } from '../../../cli/service/service-progress.ts';
 import type { ImageResolver } from '../../../cli/spec/image-resolver.ts';
-import { mapConcurrently } from '../../../core/map-concurrently.ts';
+import { mapConcurrently } from '../../../core/promises.ts';
 import { NAMESPACE_LABEL } from '../../../protocol/docker/namespace.ts';
 import { DENY_BY_DEFAULT_OPTION } from '../../../protocol/options/traffic-rules.ts';
 import { bindReferences, type ServiceSpec } from '../compose/api-objects.ts';

@@ -1,4 +1,4 @@
-import { errorText } from '../../../core/error-text.ts';
+import { errorText } from '../../../core/coded-error.ts';
 import { DotenvError, type DotenvOptions, readDotenv } from './dotenv.ts';
 import { shownPath } from './file-path.ts';
 import type { Lookup } from './interpolation.ts';

@@ -1,6 +1,5 @@
 import { connect } from 'node:net';
-import { operationFailed } from '../../../core/coded-error.ts';
-import { errorText } from '../../../core/error-text.ts';
+import { errorText, operationFailed } from '../../../core/coded-error.ts';
 import { formatIp, formatIpPort, type Ip } from '../../../core/net/ip.ts';
 import { type Message, type Question, readMessage } from '../../../dns/message-reader.ts';
 import { MessageWriter } from '../../../dns/message-writer.ts';

@@ -1,6 +1,6 @@
 import { type Backoff, backoffMs } from '../../../core/backoff.ts';
 import type { Log } from '../../../core/capabilities.ts';
-import { errorText } from '../../../core/error-text.ts';
+import { errorText } from '../../../core/coded-error.ts';
 import { isSameJson } from '../../../core/json-values.ts';
 import { formatIp, formatIpPort, type Ip, isIpv6 } from '../../../core/net/ip.ts';
 import type { Scope } from '../../../dns/zones.ts';

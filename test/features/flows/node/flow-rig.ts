@@ -1,10 +1,10 @@
 // Simulates nodes with flow records: real histories and queries, and scripted data planes.
 
 import { Hono } from 'hono';
-import { abortable } from '../../../../src/core/abortable.ts';
 import type { Clock } from '../../../../src/core/capabilities.ts';
 import { ipWords, parseIp } from '../../../../src/core/net/ip.ts';
 import { PROTO_TCP } from '../../../../src/core/net/packet.ts';
+import { abortable } from '../../../../src/core/promises.ts';
 import { Flows, type FlowsDeps } from '../../../../src/features/flows/node/flows.ts';
 import { VTEP_KEY } from '../../../../src/node/gossip/announcements.ts';
 import { EndpointIndex } from '../../../../src/node/gossip/endpoint-index.ts';
