@@ -231,7 +231,9 @@ test('every file that creates a stream server limits its connections', (t) => {
   const servers = readdirSync(source, { recursive: true, encoding: 'utf8' })
     .filter((path) => path.endsWith('.ts'))
     .map((path) => ({ path, text: readFileSync(new URL(path, source), 'utf8') }))
-    .filter(({ text }) => /\bcreate\w*Server\(/.test(text));
+    // `Network.tcpServer` only creates the server of its caller.
+    .filter(({ path }) => path !== 'io/linux/network.ts')
+    .filter(({ text }) => /\bcreate\w*Server\(|\.tcpServer\(/.test(text));
   t.ok(servers.length > 0);
   for (const { path, text } of servers) t.ok(/ConnectionLimit\(|maxConnections/.test(text), path);
   t.end();
