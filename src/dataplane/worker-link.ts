@@ -1,5 +1,6 @@
 import { MessageChannel, Worker } from 'node:worker_threads';
 import { WakeUp } from '../io/linux/epoll.ts';
+import { threadEntry } from '../io/program-files.ts';
 import { workerUrl } from '../io/worker-url.ts';
 import type {
   DataPlaneEvent,
@@ -25,7 +26,7 @@ export interface ThreadLink {
 
 /** Link to a new worker, which loads its code at once. */
 export class WorkerLink implements ThreadLink {
-  readonly #worker = new Worker(workerUrl(import.meta.url, './worker'));
+  readonly #worker = new Worker(threadEntry(workerUrl(import.meta.url, './worker')));
   readonly #channel = new MessageChannel();
   readonly #wakeUp = new WakeUp();
   #isStarted = false;

@@ -51,7 +51,10 @@ export function heldFile(url: URL): URL | undefined {
   return held && pathToFileURL(`/proc/self/fd/${held.fd}`);
 }
 
-/** Returns the entry point for a thread that runs `module`. Threads inherit no module hooks. */
+/**
+ * Returns the entry point for a thread that runs `module`. Threads inherit no module hooks. Call it
+ * when the thread starts: before {@link holdProgramFiles}, it returns `module`.
+ */
 export function threadEntry(module: URL): URL {
   if (heldFile(module) === undefined) return module;
   const code = `(${loadModulesFrom})('${KEY}'); await import(${JSON.stringify(module.href)});`;
