@@ -79,7 +79,8 @@ function formatEvent(timeline: Timeline, event: Event): string {
     const task = key === 'task' || key === 'client' ? timeline.task(String(value)) : undefined;
     if (task !== undefined && task.id !== OUTSIDE)
       return `${task.service}.${task.id.slice(0, 6)}@${task.node}`;
-    if (/(?<!duration|age|idle)Ms$/.test(key)) return clock(Number(value));
+    if (/(?<!duration|age|idle)Ms$/.test(key) && Number.isFinite(value))
+      return clock(Number(value));
     return typeof value === 'object' && value !== null ? `(${fields(value)})` : String(value);
   };
   const fields = (object: object) =>
