@@ -42,11 +42,11 @@ export function awaitsSuccessor(plan: Planning, task: TaskRecord, successor: Tas
 }
 
 /**
- * Checks whether a shutdown must spare a service's last running task, until a task of another slot
+ * Checks whether a drain must spare a service's last running task, until a task of another slot
  * has started. The service then stays reachable, and no slot has two tasks at once.
  */
 export function isLastToServe(plan: Planning, task: TaskRecord): boolean {
-  if (!isShuttingDown(nodeOf(plan, task))) return false;
+  if (!runsOnDrainedNode(plan, task)) return false;
   const others = [...plan.draft.tasksOfService(task.serviceId)].filter(
     (other) => other.id !== task.id && isLive(other),
   );

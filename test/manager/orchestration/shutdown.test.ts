@@ -89,6 +89,16 @@ test('the last running task serves until another one runs', async (t) => {
   t.same([names(a), names(b).length], [[], 5]);
 });
 
+test('a drain also keeps the last running task until another one runs', async (t) => {
+  const { a, b, weft, pass } = await start(t, { single: '--replicas 1', web: '--replicas 3' });
+  b.behaviour = () => ['starting'];
+  await weft('node update --availability drain a');
+  t.same([names(a), names(b)], [['web'], ['single', 'web', 'web']]);
+  for (const { id } of b.running) await b.reportState(id, 'running');
+  await pass();
+  t.same([names(a), names(b).length], [[], 4]);
+});
+
 test('a replacement that never starts delays a shutdown for two minutes', async (t) => {
   const { a, b, pass, shutDown } = await start(t, { web: '--replicas 2' });
   b.behaviour = () => ['starting'];
