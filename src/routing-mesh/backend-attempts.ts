@@ -61,6 +61,10 @@ export function backendAfter({ targets }: Service, flow?: Flow): BackendTarget |
   return targets[index === NO_BACKEND ? 0 : (index + 1) % targets.length];
 }
 
+export function hasDrainingBackend({ backends, targets }: Service, flow: Flow): boolean {
+  return backends[indexOfBackend(targets, flow)]?.state === 'draining';
+}
+
 function indexOfBackend(targets: readonly BackendTarget[], { outScope, rewrite }: Flow): number {
   for (let index = 0; index < targets.length; index++) {
     const target = targets[index];

@@ -13,6 +13,7 @@ import {
   backendAfter,
   decidesAttempt,
   hasChangedSince,
+  hasDrainingBackend,
   hasUnasked,
   hasUntried,
 } from './backend-attempts.ts';
@@ -587,11 +588,24 @@ export class PacketPath {
     if (this.#packet.protocol !== PROTO_TCP) return isGone ? 0 : KEEP_BACKEND;
     if (!opensConnection(this.#packet.tcpFlags)) return KEEP_BACKEND;
     if (isGone || isClosing(status) || this.#table.idleTicks(slot) >= STALE_TICKS) return 0;
-    if ((status & IS_TRYING) === 0) return KEEP_BACKEND;
+    if ((status & IS_TRYING) === 0) return this.#hasLostAnswerer() ? 0 : KEEP_BACKEND;
     const waited = ticksBetween(made, this.#table.nowTicks);
     if (waited < this.#tracker.synRetryTicks) return KEEP_BACKEND;
     // A client that has backed off starts a new count, which lets the sweep repeat its SYN again.
     return this.#table.idleTicks(slot) > REPEAT_TICKS_MAX ? 1 : (attempt + 1) & 0xff;
+  }
+
+  /**
+   * Checks whether a repeated SYN must leave the backend whose SYN-ACK was lost. That backend drains,
+   * perhaps because its node has failed. A recent SYN-ACK may still reach the client.
+   */
+  #hasLostAnswerer(): boolean {
+    const { status, slot } = this.flow;
+    if (!awaitsAck(status) || this.#table.idleTicks(slot) < this.#tracker.synRetryTicks)
+      return false;
+    const service = this.#targetService();
+    if (service === undefined || !hasDrainingBackend(service, this.flow)) return false;
+    return service.choices(this.#packet.destinationPort) > 0;
   }
 
   /** Handles a packet that is addressed to a VIP and matches no existing flow. */

@@ -234,6 +234,27 @@ for (const family of FAMILIES) {
     t.ok(thread.retries.isEmpty);
   });
 
+  test(`IPv${family}: a SYN leaves a backend that falls silent after a lost SYN-ACK`, async (t) => {
+    const drain = (one: MeshBackend): MeshBackend[] => [{ ...one, state: 'draining' }];
+    const cases: [string, MeshBackend['state'][], (thread: Thread) => unknown, boolean][] = [
+      ['a silent backend', ['active', 'active'], () => {}, true],
+      ['the only backend', ['active'], () => {}, false],
+      ['a SYN-ACK on its way', ['active', 'active'], (one) => one.answer(SYN_ACK), false],
+    ];
+    for (const [name, states, before, moves] of cases) {
+      const thread = new Thread(family, states);
+      thread.send(thread.frame(SYN));
+      const first = thread.backend;
+      thread.answer(SYN_ACK);
+      thread.replaceBackend(drain);
+      thread.nowMs += 8_000;
+      before(thread);
+      thread.send(thread.frame(SYN));
+      t.equal(thread.backend !== first, moves, name);
+      t.equal(thread.answer(SYN_ACK), 'port alice', name);
+    }
+  });
+
   test(`IPv${family}: other resets during a handshake reach the client`, async (t) => {
     for (const [isRepeated, sequence, acknowledgment] of [
       [false, 0, 0],

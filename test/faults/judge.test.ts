@@ -157,6 +157,16 @@ function far(at: number): object {
   return { answer: { task: 'web3', atMs: at * 1_000 - 200 } };
 }
 
+test('1: a SYN whose answer was lost may stay with a failed host for 5 s', async (t) => {
+  const loss = fault('lost-replies', 'outside', 5, 17);
+  const failure = fault('power-cut', 'host2', 19.5, 30);
+  const connected = (at: number) =>
+    request('late', 10, at, { ...enteringAt('host4'), connectedMs: at * 1_000 });
+  t.same(brokenBy(loss, failure, connected(45)), []);
+  t.same(brokenBy(loss, connected(45)), [1], 'without a failed host');
+  t.same(brokenBy(loss, failure, connected(77)), [1], 'a later SYN must reach another task');
+});
+
 test('1: a connection breaks only with an end, by a rule, or beyond a grace time', async (t) => {
   const broken = long('broken', 20);
   t.same(brokenBy(broken), [1], 'without a fault');

@@ -3,7 +3,7 @@
 import { ANSWER_MS, DRAIN_MS, HANDSHAKE_MS, LAST_SYNS, REACTION_MS } from './bounds.ts';
 import { isBoundToTask, isDirect, ONSET_MS, type Path, pathOf } from './exchange-path.ts';
 import { type Exchange, eventsOf } from './history.ts';
-import { isPlanned, lacksOnlyAgent, lossOf, resetsNode } from './outages.ts';
+import { isPlanned, lacksOnlyAgent, lossOf, resetsNode, silencesNode } from './outages.ts';
 import { SMALL_BACKLOG } from './plan.ts';
 import {
   coveredMs,
@@ -117,6 +117,7 @@ function hasHung(timeline: Timeline, exchange: Exchange, path: Path, silencedMs:
   const blocked = [
     ...[...path.shut, ...path.proxyOutages, ...path.serverOutages, ...path.closures],
     ...(isNew ? [...silent, ...empty, ...heldSpans(timeline, exchange)] : []),
+    ...(isNew ? failoversAfterLostAnswer(timeline, exchange, path) : []),
     { fromMs: silencedMs, toMs: NEVER },
   ];
   const detours = [
@@ -139,6 +140,17 @@ function hasHung(timeline: Timeline, exchange: Exchange, path: Path, silencedMs:
     const allowedMs = isDead && waitedMs === 0 ? FLIGHT_MS : resentMs + patienceMs;
     return free.toMs - free.fromMs - coveredMs(free, timeline.stalls) > allowedMs;
   });
+}
+
+/** Returns the times in which a SYN stays with a failed host, whose task has sent a lost SYN-ACK. */
+function failoversAfterLostAnswer(timeline: Timeline, exchange: Exchange, path: Path): Span[] {
+  const { askedMs } = exchange;
+  const loss = path.outages.find((one) => one.cause === 'lost-replies' && isWithin(askedMs, one));
+  if (loss === undefined) return [];
+  return path.servers
+    .flatMap(({ node }) => timeline.outagesOf(node))
+    .filter((outage) => silencesNode(outage) && askedMs < outage.fromMs)
+    .map(({ fromMs, toMs }) => ({ fromMs, toMs: Math.min(toMs, fromMs + REACTION_MS) }));
 }
 
 /**
