@@ -695,6 +695,10 @@ test('5: a restore stops only the tasks that its backup lacks', async (t) => {
   const restore = [operation({ kind: 'backup' }, 10, 11), fault('restore', 'host1', 20, 30)];
   const startedAt = (at: number) => task('web4', 'web', 'host4', at);
   t.same(brokenBy(restore, startedAt(15), stop('web4', 29)), []);
+  const answer = { task: 'web4', atMs: 28_900 };
+  const broken = long('broken', 29.1, 29.1, { ...enteringAt('host3'), answer });
+  t.same(brokenBy(restore, startedAt(15), stop('web4', 29), broken), [], 'with its connections');
+  t.same(brokenBy(restore, startedAt(15), broken), [1], 'a connection of a running task');
   t.same(brokenBy(restore, startedAt(5), stop('web4', 29)), [5]);
   t.same(brokenBy(restore, startedAt(15), stop('web4', 19)), [5], 'before the restore');
   t.same(brokenBy(restore, startedAt(31), stop('web4', 35)), [5], 'a task of the restored cluster');

@@ -1,5 +1,5 @@
 // Judges the history of a fault run by the ten guarantees.
-import { ANSWER_MS, PROXY_DELAY_MS } from './bounds.ts';
+import { ANSWER_MS } from './bounds.ts';
 import { holdersOf } from './exchange-path.ts';
 import type { Violation } from './guarantees.ts';
 import { type Count, type Event, eventsOf, type Route, trafficName } from './history.ts';
@@ -12,9 +12,9 @@ import {
   type Plan,
   type ServicePlan,
 } from './plan.ts';
-import { coveredMs, isWithin, NEVER, prolong, type Span, spanOf } from './spans.ts';
+import { coveredMs, isWithin, NEVER, type Span } from './spans.ts';
 import { movedClients } from './sticky-judge.ts';
-import { type TaskLife, Timeline } from './timeline.ts';
+import { isForgotten, Timeline } from './timeline.ts';
 import { guaranteeBrokenBy } from './traffic-judge.ts';
 
 /** Minimum numbers of answered requests per second. The clients send at least 50, and 1.6 per kind. */
@@ -103,20 +103,6 @@ function stoppedTasks(timeline: Timeline): Violation[] {
       (stop.kind === 'signalled' && (task.stoppedBy !== undefined || isForgotten(timeline, task)));
     const text = `a task on ${task.node} has ${stop.kind === 'signalled' ? 'been stopped' : 'vanished'}`;
     return isAllowed ? [] : [{ guarantee: 5, text, events: [stop] }];
-  });
-}
-
-/** Checks whether a task has ended at the restore of a backup that is older than the task. */
-function isForgotten({ history, operations }: Timeline, { startedMs, endedMs }: TaskLife): boolean {
-  return eventsOf(history, 'fault').some((event) => {
-    if (event.fault.kind !== 'restore') return false;
-    const backup = operations.findLast(
-      ({ operation, atMs }) => operation.kind === 'backup' && atMs <= event.beganMs,
-    );
-    return (
-      isWithin(startedMs, { fromMs: backup?.beganMs ?? NEVER, toMs: event.atMs }) &&
-      isWithin(endedMs, prolong(spanOf(event), PROXY_DELAY_MS))
-    );
   });
 }
 

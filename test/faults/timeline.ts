@@ -256,3 +256,20 @@ function findTenures(history: readonly Event[]): Tenure[] {
     ),
   );
 }
+
+/** Checks whether a task has ended at the restore of a backup that is older than the task. */
+export function isForgotten(
+  { history, operations }: Timeline,
+  { startedMs, endedMs }: TaskLife,
+): boolean {
+  return eventsOf(history, 'fault').some((event) => {
+    if (event.fault.kind !== 'restore') return false;
+    const backup = operations.findLast(
+      ({ operation, atMs }) => operation.kind === 'backup' && atMs <= event.beganMs,
+    );
+    return (
+      isWithin(startedMs, { fromMs: backup?.beganMs ?? NEVER, toMs: event.atMs }) &&
+      isWithin(endedMs, prolong(spanOf(event), PROXY_DELAY_MS))
+    );
+  });
+}

@@ -15,7 +15,7 @@ import {
   spanOf,
   uncovered,
 } from './spans.ts';
-import type { TaskLife, Timeline } from './timeline.ts';
+import { isForgotten, type TaskLife, type Timeline } from './timeline.ts';
 
 /** Time for which a message or its answer can be on the way. */
 const FLIGHT_MS = 1_000;
@@ -50,7 +50,7 @@ function isAllowed(timeline: Timeline, exchange: Exchange, path: Path): boolean 
   if (outcome === 'unanswered') return silencedMs <= atMs || hasSpentSyns(exchange, path);
   if (hasMissedReset(timeline, exchange, path)) return false;
   return outcome === 'broken'
-    ? mayBreak(exchange, path) ||
+    ? mayBreak(timeline, exchange, path) ||
         hasMetTwoHolders(timeline, exchange) ||
         hasLostHandshake(timeline, exchange, path)
     : mayRefuse(timeline, exchange, path);
@@ -189,7 +189,7 @@ function hasMissedReset({ stalls }: Timeline, exchange: Exchange, path: Path): b
 }
 
 /** Checks whether a connection's task has ended or was given up, or a barrier has closed. */
-function mayBreak(exchange: Exchange, path: Path): boolean {
+function mayBreak(timeline: Timeline, exchange: Exchange, path: Path): boolean {
   const { answer, openedMs, askedMs, atMs } = exchange;
   const doubtful = { fromMs: answer?.atMs ?? openedMs, toMs: atMs };
   const sinceMs = isBoundToTask(exchange) ? openedMs : askedMs;
@@ -197,7 +197,7 @@ function mayBreak(exchange: Exchange, path: Path): boolean {
     task.lostMs <= atMs
       ? // A reset can overtake the client's notice of the handshake.
         Math.min(path.boundMs, atMs) <= task.endedMs + ONSET_MS
-      : task.endedMs <= atMs && hasDrained(task, sinceMs, path);
+      : task.endedMs <= atMs && (hasDrained(task, sinceMs, path) || isForgotten(timeline, task));
   const spans = [
     ...[...path.serverOutages, ...path.keeperOutages].flatMap(lossOf),
     ...path.closures,
