@@ -164,6 +164,8 @@ test('1: a SYN whose answer was lost may stay with a failed host for 5 s', async
     request('late', 10, at, { ...enteringAt('host4'), connectedMs: at * 1_000 });
   t.same(brokenBy(loss, failure, connected(45)), []);
   t.same(brokenBy(loss, connected(45)), [1], 'without a failed host');
+  const restart = operation({ kind: 'restart', node: 'host2' }, 19.5, 30);
+  t.same(brokenBy(loss, restart, connected(45)), [1], 'a planned restart is no failure');
   t.same(brokenBy(loss, failure, connected(77)), [1], 'a later SYN must reach another task');
 });
 

@@ -149,7 +149,7 @@ function failoversAfterLostAnswer(timeline: Timeline, exchange: Exchange, path: 
   if (loss === undefined) return [];
   return path.servers
     .flatMap(({ node }) => timeline.outagesOf(node))
-    .filter((outage) => silencesNode(outage) && askedMs < outage.fromMs)
+    .filter((outage) => silencesNode(outage) && !isPlanned(outage) && askedMs < outage.fromMs)
     .map(({ fromMs, toMs }) => ({ fromMs, toMs: Math.min(toMs, fromMs + REACTION_MS) }));
 }
 
