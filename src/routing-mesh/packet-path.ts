@@ -47,6 +47,7 @@ import {
   NEW,
   opensConnection,
   REPEAT_TICKS_MAX,
+  SERVER_FIN,
   STALE_TICKS,
   STATE_MASK,
 } from './connections/connection-status.ts';
@@ -466,7 +467,7 @@ export class PacketPath {
       this.#tracker.read(this.key, flow);
       this.#avoidNatFlow();
     } else if (isGone) {
-      this.removeFlow('server-gone');
+      this.#endGoneFlow();
       this.#refuse('backend-gone');
     } else {
       if (this.#packet.protocol === PROTO_UDP) renewClaim(this.#table, flow.slot);
@@ -474,6 +475,25 @@ export class PacketPath {
       if (following !== 'duplicate' && opensConnection(this.#packet.tcpFlags)) this.#noteSyn();
       this.#applyFlow();
     }
+  }
+
+  /**
+   * Ends the flow of a removed backend. A connection keeps its mapping, because the segments that
+   * follow would start a search, which can displace other connections with these ports.
+   */
+  #endGoneFlow(): void {
+    const { slot } = this.flow;
+    if (!isMidStream(this.#packet.tcpFlags) || this.#targetService() === undefined) {
+      this.removeFlow('server-gone');
+      return;
+    }
+    this.#table.lock();
+    if (this.#balancer.find(this.key) === slot) {
+      // After its reset, the client needs no probe, as after the backend's FIN.
+      this.#writer.mark(slot, SERVER_FIN, true);
+      this.#writer.orphan(slot, 'server-gone', false);
+    }
+    this.#table.unlock();
   }
 
   /** Notes a SYN that keeps its flow. A backend that has accepted the SYN may refuse it this time. */

@@ -631,7 +631,24 @@ eachFamily(
       if (beforeUdp[index] === '10.0.1.12') t.not(after, '10.0.1.12');
       else t.equal(after, beforeUdp[index]);
     }
-    t.notMatch(node.flows(), /gone/);
+    t.notMatch(node.flows(), /(?<!closing) gone/);
+    t.end();
+  },
+);
+
+eachFamily(
+  'resets every further segment for a removed backend, and searches no other backend',
+  (t, { make, service, backend }) => {
+    const node = make([service()]);
+    const fromClient = (flags: string) => node.send(`4096 tcp ${flags} 10.0.1.5:8000 > ${VIP}:80`);
+    node.send(syn(8000));
+    node.send('4096 tcp SA 10.0.1.11:80 > 10.0.1.5:8000');
+    fromClient('A');
+    node.send('4096 tcp F 10.0.1.11:80 > 10.0.1.5:8000');
+    node.mesh.setService(service({ backends: [backend(12)] }));
+    for (const flags of ['A', 'F', 'F']) t.equal(fromClient(flags), 'reset backend-gone');
+    node.nowMs += 60_000;
+    t.equal(pickedBy(fromClient('S')), '10.0.1.12', 'a new connection can have the same port');
     t.end();
   },
 );
