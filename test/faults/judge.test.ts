@@ -169,6 +169,17 @@ test('1: a SYN whose answer was lost may stay with a failed host for 5 s', async
   t.same(brokenBy(loss, failure, connected(77)), [1], 'a later SYN must reach another task');
 });
 
+test('1: a silent task can delay the reset of a connection that a reboot has ended', async (t) => {
+  const reboot = fault('power-cut', 'host4', 19, 38);
+  const silence = fault('sigkill', 'host2', 42, 55);
+  const reset = long('broken', 21, 72, { ...enteringAt('host4'), ...far(19) });
+  t.same(brokenBy(reboot, silence, reset), []);
+  t.same(brokenBy(reboot, reset), [1], 'every task can answer the search');
+  const absence = fault('sigkill', 'host4', 19, 38);
+  const late = { ...reset, outcome: 'late' } as const;
+  t.same(brokenBy(absence, silence, late), [1], 'a node that knows the task needs no search');
+});
+
 test('1: a connection breaks only with an end, by a rule, or beyond a grace time', async (t) => {
   const broken = long('broken', 20);
   t.same(brokenBy(broken), [1], 'without a fault');

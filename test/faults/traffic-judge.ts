@@ -117,7 +117,9 @@ function hasHung(timeline: Timeline, exchange: Exchange, path: Path, silencedMs:
   const blocked = [
     ...[...path.shut, ...path.proxyOutages, ...path.serverOutages, ...path.closures],
     ...(isNew ? [...silent, ...empty, ...heldSpans(timeline, exchange)] : []),
-    ...(isNew ? failoversAfterLostAnswer(timeline, exchange, path) : []),
+    ...(isNew
+      ? failoversAfterLostAnswer(timeline, exchange, path)
+      : stuckSearches(timeline, exchange, path)),
     { fromMs: silencedMs, toMs: NEVER },
   ];
   const detours = [
@@ -151,6 +153,22 @@ function failoversAfterLostAnswer(timeline: Timeline, exchange: Exchange, path: 
     .flatMap(({ node }) => timeline.outagesOf(node))
     .filter((outage) => silencesNode(outage) && !isPlanned(outage) && askedMs < outage.fromMs)
     .map(({ fromMs, toMs }) => ({ fromMs, toMs: Math.min(toMs, fromMs + REACTION_MS) }));
+}
+
+/** Returns the times in which an entry node that has forgotten a connection cannot ask every task. */
+function stuckSearches(timeline: Timeline, { route, answer }: Exchange, path: Path): Span[] {
+  const reset = path.keeperOutages.find(
+    ({ cause, toMs }) => resetsNode(cause) && answer!.atMs <= toMs,
+  );
+  if (reset === undefined) return [];
+  return timeline
+    .tasksOf(route.service)
+    .flatMap((task) =>
+      timeline
+        .outagesOf(task.node)
+        .filter((one) => overlap(one, { fromMs: task.startedMs, toMs: task.endedMs })),
+    )
+    .filter(({ toMs }) => reset.fromMs <= toMs);
 }
 
 /**
