@@ -20,8 +20,8 @@ import { guaranteeBrokenBy } from './traffic-judge.ts';
 /** Minimum numbers of answered requests per second. The clients send at least 50, and 1.6 per kind. */
 const REQUEST_RATE_MIN = 20;
 const KIND_RATE_MIN = 0.25;
-/** Minimum for all requests of simulated clients, which send at least 15. */
-const SIMULATED_RATE_MIN = 6;
+/** Minimum for all requests of simulated clients, which send at least 7.5. */
+const SIMULATED_RATE_MIN = 3;
 /** Limits of the machine's stalls. Longer ones are faults that the plan does not have. */
 const STALL_MS_MAX = 3_000;
 const STALLED_SHARE_MAX = 0.2;

@@ -11,7 +11,7 @@ import { type HostKernel, type Namespace, ROUTED } from './host-kernel.ts';
 import { type Link, Machine } from './machine.ts';
 import type { Process } from './world.ts';
 
-const PACE: Pace = { tickMs: 2_000, ticksPerRequest: 1, probeRounds: 1 };
+const PACE: Pace = { tickMs: 2_000, ticksPerRequest: 2, probeRounds: 1 };
 /** Time in which Node loads the client. */
 const CLIENT_LOAD_MS = [300, 600] as const;
 const SOURCE_NUMBERS = [101, 102, 103, 104];
