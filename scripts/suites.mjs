@@ -307,6 +307,14 @@ export const SUITES = {
     runs: 'ci',
     stage: 'parallel',
   },
+  scenarios: {
+    about: 'system tests on a simulated cluster, which share a process',
+    files: ['simulation/scenarios/*'],
+    shares: ['*'],
+    sharedSeconds: 120,
+    runs: 'ci',
+    stage: 'filler',
+  },
   slow: {
     about: 'unit tests that need root, their own process or more than about a second',
     files: SLOW_FILES,

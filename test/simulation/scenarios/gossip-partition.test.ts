@@ -1,11 +1,11 @@
 // Tests the endpoint tables of five hosts during a partition, and after the loss of an agent.
 import { type Test, test } from 'tap';
-import { statusOf } from '../support/lab/services.ts';
-import { rowsOf, runningTasks, until } from './scripts.ts';
-import type { SimBed } from './sim-bed.ts';
-import type { SimNode } from './sim-node.ts';
-import { IDLE, STUBBORN } from './sim-programs.ts';
-import { withCluster } from './simulate.ts';
+import { statusOf } from '../../support/lab/services.ts';
+import { rowsOf, runningTasks, until } from '../scripts.ts';
+import type { SimBed } from '../sim-bed.ts';
+import type { SimNode } from '../sim-node.ts';
+import { IDLE, STUBBORN } from '../sim-programs.ts';
+import { withCluster } from '../simulate.ts';
 
 const CUT_MS = 60_000;
 /** Number of tasks on each host before the partition. */

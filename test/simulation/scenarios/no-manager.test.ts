@@ -1,11 +1,11 @@
 // Tests that services, DNS and published ports keep working without a manager, even if another host
 // fails meanwhile.
 import { test } from 'tap';
-import { SERVER_PORT } from '../faults/workload.ts';
-import { isAnswered, rowsOf, runningTasks, until } from './scripts.ts';
-import type { SimNode } from './sim-node.ts';
-import { IDLE } from './sim-programs.ts';
-import { withCluster } from './simulate.ts';
+import { SERVER_PORT } from '../../faults/workload.ts';
+import { isAnswered, rowsOf, runningTasks, until } from '../scripts.ts';
+import type { SimNode } from '../sim-node.ts';
+import { IDLE } from '../sim-programs.ts';
+import { withCluster } from '../simulate.ts';
 
 const SECONDS = 600;
 const PUBLISHED = 8080;
