@@ -188,6 +188,7 @@ export class HostKernel {
     return standIn<HostInterface>({
       ...{ portId, conflicts: [], networkConflicts: [], floating: [] },
       ...{ setUp: async () => false, reach: nothing, remove, removeInterface: remove, close() {} },
+      refusals: nothing,
       publish: async ({ services }: AssignmentSet) => {
         const ports = services.flatMap((one) => toPublished(one, nodePortsOf(one)));
         if (JSON.stringify(ports) !== JSON.stringify(this.published))
@@ -219,7 +220,8 @@ export class HostKernel {
     const { machine } = this;
     const port = this.#find(
       segment,
-      ({ vip, vip6 }) => segment.source === vip || segment.source === vip6,
+      ({ vip, vip6, targetPort }) =>
+        targetPort === segment.sourcePort && (segment.source === vip || segment.source === vip6),
     );
     if (port === undefined) return;
     const source = isIpv6(segment.source) ? machine.address6 : machine.address;

@@ -5,7 +5,8 @@ import { Connection } from '../faults/client-flows.ts';
 import type { Route } from '../faults/history.ts';
 import type { SimBed } from './sim-bed.ts';
 import type { SimNode } from './sim-node.ts';
-import type { Launched } from './sim-programs.ts';
+import { IDLE, type Launched } from './sim-programs.ts';
+import { VersionClient } from './version-server.ts';
 
 export interface RunningTask extends Launched {
   readonly id: string;
@@ -21,6 +22,18 @@ export async function rowsOf(node: SimNode, ...args: string[]): Promise<Record<s
 /** Waits until `isDone`. It counts as false if it throws. */
 export function until(bed: SimBed, goal: string, isDone: () => Promise<boolean>): Promise<void> {
   return bed.until(goal, async () => ((await isDone()) ? [] : ['not yet']));
+}
+
+/** Repeats a command until its output matches. */
+export function untilShown(bed: SimBed, pattern: RegExp, ...args: string[]): Promise<void> {
+  return bed.until(`weft ${args.join(' ')} shows ${pattern}`, async () => {
+    const { stdout } = await bed.manager.agent.weft(...args);
+    return pattern.test(stdout) ? [] : [stdout];
+  });
+}
+
+export function untilLogged(bed: SimBed, node: SimNode, pattern: RegExp): Promise<void> {
+  return until(bed, `${node.name} logs ${pattern}`, async () => pattern.test(bed.logOf(node)));
 }
 
 /** Waits until a service has `count` tasks that run and should, and returns them. */
@@ -47,4 +60,26 @@ export async function isAnswered(sockets: ClientSockets, host: string, port: num
   const isInTime = connection.isOpen && performance.now() - askedMs < 5_000;
   connection.end('answered');
   return isInTime;
+}
+
+/** Creates a service of processes, and waits for it unless `args` include `--detach`. */
+export function createService({ manager }: SimBed, name: string, ...args: string[]) {
+  return manager.agent.weft('service', 'create', '--runtime', 'process', '--name', name, ...args);
+}
+
+export function outsideClient({ programs, world }: SimBed): VersionClient {
+  return new VersionClient(programs.outsideSockets(world.driver));
+}
+
+/** Starts the service `caller` on the manager, and returns a client in its task. */
+export async function insideClient(bed: SimBed, network: string): Promise<VersionClient> {
+  const place = ['--network', network, '--constraint', 'node.role==manager'];
+  await createService(bed, 'caller', '--detach', ...place, IDLE);
+  const [task] = await runningTasks(bed, 'caller', 1);
+  return new VersionClient(task!.socketsOf(bed.world.driver));
+}
+
+/** Lists the targets of a published port on all hosts. */
+export function publishedAt({ nodes }: SimBed, port: number): string[] {
+  return nodes.map(({ host }) => `${host.address}:${port}`);
 }

@@ -14,13 +14,16 @@ import { PROXIES } from '../../src/features/proxy-delay/node/proxies-feature.ts'
 import { LOAD } from '../../src/features/scaling/node/load-feature.ts';
 import { SHUTDOWN } from '../../src/features/shutdown/node/shutdown-feature.ts';
 import { describeHost, type HostOptions } from '../../src/host/host-options.ts';
+import { clusterInitOptions } from '../../src/host/init-options.ts';
 import { type LocalAgent, localApi } from '../../src/host/local-api.ts';
+import { addManagerMetrics } from '../../src/host/manager-metrics.ts';
 import type { MembershipChanges } from '../../src/host/membership-changes.ts';
 import { NodeRecovery } from '../../src/host/node-recovery.ts';
 import { untilReady } from '../../src/host/seek-managers.ts';
 import { nodeInfo, nodeStatus } from '../../src/host/status.ts';
 import { EngineWatcher } from '../../src/io/docker/engine-watcher.ts';
 import type { Network } from '../../src/io/linux/network.ts';
+import { Metrics } from '../../src/io/metrics.ts';
 import { packageVersion } from '../../src/io/package-version.ts';
 import type { TlsIdentity } from '../../src/io/pki/tls-identity.ts';
 import { SYSTEM_CLOCK, systemScope } from '../../src/io/system.ts';
@@ -35,6 +38,7 @@ import { GossipKeyFile } from '../../src/node/files/node-files.ts';
 import { HostReconciler } from '../../src/node/host-network/host-reconciler.ts';
 import type { Node } from '../../src/node/node.ts';
 import { NodeLifecycle } from '../../src/node/node-lifecycle.ts';
+import { addNodeMetrics } from '../../src/node/node-metrics.ts';
 import type { NodeOptions } from '../../src/node/node-options.ts';
 import { ManagerClient } from '../../src/node/session/manager-client.ts';
 import { MANAGER_PORT } from '../../src/protocol/manager-port.ts';
@@ -102,6 +106,7 @@ export class SimAgent {
   readonly #changes = new Serial();
   #running: NodeLifecycle | undefined;
   #manager: Manager | undefined;
+  #metrics: Metrics | undefined;
   #stopServing = (): void => {};
 
   constructor(host: SimHostParts, process: Process) {
@@ -156,11 +161,27 @@ export class SimAgent {
     await this.#scope.close();
   }
 
-  async #init({ Restore }: InitRequest): Promise<string> {
+  /** Returns the metrics of the node and the manager, in the format of Prometheus. */
+  metrics(): Promise<string> {
+    if (this.#metrics === undefined) {
+      const manager = this.#manager;
+      this.#metrics = new Metrics();
+      addNodeMetrics(this.#metrics, () => this.node);
+      const server = manager && {
+        condition: { state: 'leading' },
+        term: manager.term,
+        snapshot: () => manager.snapshot(),
+      };
+      addManagerMetrics(this.#metrics, standIn<MembershipChanges>({ manager: server }));
+    }
+    return this.#metrics.text();
+  }
+
+  async #init(init: InitRequest): Promise<string> {
     const { state, kernel, backups } = this.#host;
     const { world, name: hostname, address } = kernel.machine;
-    const backup = Restore && backups.get(Restore.Path)!;
-    state.store = await newStore(world, backup);
+    const backup = init.Restore && backups.get(init.Restore.Path)!;
+    state.store = await newStore(world, backup, clusterInitOptions(init));
     const manager = await this.#startManager(state.store);
     if (backup) await manager.recover({ kind: 'restore', hostname, revision: backup.revision });
     manager.lead();

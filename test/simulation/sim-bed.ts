@@ -50,6 +50,18 @@ export class SimBed extends Bed<SimNode> {
     await this.joinOnLink();
   }
 
+  /** Forms the cluster with the flags of `weft init`. */
+  async formClusterWith(flags: readonly string[]): Promise<void> {
+    await Promise.all(this.nodes.map((node) => node.boot()));
+    await this.manager.agent.weft('init', ...flags);
+    for (const node of this.nodes.slice(1)) await this.join(node);
+  }
+
+  /** Returns the lines that the agents of a host have logged. */
+  logOf({ name }: SimNode): string {
+    return this.log.filter((line) => line.split(' ', 2)[1] === name).join('\n');
+  }
+
   removeBackup(): void {
     this.#backups.clear();
   }

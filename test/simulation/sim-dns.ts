@@ -46,6 +46,7 @@ export class SimDns {
       },
       prepare: () => beforeStart?.(),
       listening: () => [],
+      counters: () => undefined,
       close: async () => {
         listens = [];
       },

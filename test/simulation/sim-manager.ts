@@ -7,7 +7,7 @@ import type { TlsIdentity } from '../../src/io/pki/tls-identity.ts';
 import { SYSTEM_CLOCK, sha256, systemSchedule } from '../../src/io/system.ts';
 import { probeHost } from '../../src/io/tcp-checks.ts';
 import { Manager } from '../../src/manager/manager.ts';
-import { initCluster } from '../../src/manager/objects/init-cluster.ts';
+import { type InitClusterOptions, initCluster } from '../../src/manager/objects/init-cluster.ts';
 import { pingMembers } from '../../src/node/gossip/member-pings.ts';
 import type { Node } from '../../src/node/node.ts';
 import { MANAGER_PORT } from '../../src/protocol/manager-port.ts';
@@ -30,10 +30,14 @@ export interface Backup {
   readonly revision: number;
 }
 
-export async function newStore({ random }: World, backup: Backup | undefined): Promise<Store> {
+export async function newStore(
+  { random }: World,
+  backup: Backup | undefined,
+  options: Partial<InitClusterOptions>,
+): Promise<Store> {
   const store = new MemoryStore();
   const machine = { clock: SYSTEM_CLOCK, random, sha256, certificates: FAKE_CERTIFICATES };
-  if (backup === undefined) await initCluster(store, machine);
+  if (backup === undefined) await initCluster(store, { ...machine, ...options });
   else await store.transact([], backup.entries);
   return store;
 }

@@ -1,4 +1,5 @@
 import type { Socket } from 'node:net';
+import type { ProcessTerminal } from '../../src/cli/common/terminal.ts';
 import { main } from '../../src/cli/main.ts';
 import type { Log, LogFields } from '../../src/core/capabilities.ts';
 import { HttpClient, HttpError, type Tunnel } from '../../src/io/http/http-client.ts';
@@ -7,6 +8,7 @@ import type { Bed, BedNode } from '../faults/bed.ts';
 import { guessOf } from '../faults/guesses.ts';
 import type { NodePlan } from '../faults/plan.ts';
 import { runWith } from '../support/lab/inline-cli.ts';
+import type { Output } from '../support/lab/lab.ts';
 import { networkOf } from './agent-sockets.ts';
 import { HostKernel } from './host-kernel.ts';
 import type { Machine } from './machine.ts';
@@ -17,6 +19,7 @@ import type { Process } from './world.ts';
 
 /** Time from the start of an agent's process until it has loaded its code. */
 const LOAD_MS = [300, 900] as const;
+const COMMAND_MS = 300_000;
 
 export interface SimNodeDeps extends Pick<SimHostParts, 'programs' | 'backups'> {
   readonly journal: Bed['journal'];
@@ -32,10 +35,13 @@ export class SimNode implements BedNode {
   readonly agent: BedNode['agent'];
   readonly disk: SimDisk;
   readonly engine: SimEngine | undefined;
+  /** Files that commands can read, by their absolute paths. */
+  readonly files: Map<string, string> = new Map();
   kernel!: HostKernel;
   /** Undefined until the agent has loaded its code. */
   running: SimAgent | undefined;
   readonly #deps: SimNodeDeps;
+  readonly #tunnel: Tunnel;
   #state: HostState = { tasks: new Map() };
   #process: Process | undefined;
   #clockOffsetMs = 0;
@@ -47,11 +53,23 @@ export class SimNode implements BedNode {
     this.host = host;
     this.disk = new SimDisk(host.world);
     this.engine = plan.hasEngine ? new SimEngine(deps.programs) : undefined;
-    const tunnel: Tunnel = { kind: 'tunnel', url: plan.name, open: () => this.#connect() };
+    this.#tunnel = { kind: 'tunnel', url: plan.name, open: () => this.#connect() };
     this.agent = {
-      api: new HttpClient(tunnel, { peerName: 'the agent', timeoutMs: 300_000 }),
-      weft: (...args) => runWith(main, args, 300_000, tunnel),
+      api: new HttpClient(this.#tunnel, { peerName: 'the agent', timeoutMs: COMMAND_MS }),
+      weft: (...args) => runWith(main, args, COMMAND_MS, (terminal) => this.#onHost(terminal)),
     };
+  }
+
+  /** Runs a command that may fail, and that verifies new tasks for as long as a user's does. */
+  run(...args: string[]): Promise<Output & { readonly code: number }> {
+    return runWith(main, args, COMMAND_MS, ({ verifyMs: _, ...rest }) => this.#onHost(rest)).then(
+      (output) => ({ ...output, code: 0 }),
+      ({ code, stdout, stderr }) => ({ code, stdout, stderr }),
+    );
+  }
+
+  metrics(): Promise<string> {
+    return this.#process!.call(() => this.running!.metrics());
   }
 
   async boot(): Promise<void> {
@@ -128,6 +146,14 @@ export class SimNode implements BedNode {
       ...[...(this.engine?.containers.values() ?? [])].map(({ name }) => `container ${name}`),
       ...(await this.disk.list(`${STATE_DIRECTORY}/assigned-tasks`)).map((name) => `file ${name}`),
     ];
+  }
+
+  #onHost(terminal: ProcessTerminal): ProcessTerminal {
+    const readFile = async (path: string) => {
+      const text = this.files.get(path);
+      return text === undefined ? undefined : Buffer.from(text);
+    };
+    return { ...terminal, tunnel: this.#tunnel, readFile };
   }
 
   #connect(): Promise<Socket> {

@@ -9,6 +9,7 @@ import { GuestStack } from './guest-stack.ts';
 import { reversed, type TcpSocket } from './guest-tcp.ts';
 import { type HostKernel, type Namespace, ROUTED } from './host-kernel.ts';
 import { type Link, Machine } from './machine.ts';
+import { serveVersion, VERSION_SERVER } from './version-server.ts';
 import type { Process } from './world.ts';
 
 const PACE: Pace = { tickMs: 2_000, ticksPerRequest: 2, probeRounds: 1 };
@@ -28,6 +29,10 @@ export interface VolumeFile {
 
 /** Commands of the programs that do nothing. The second also ignores its stop signal. */
 export const [IDLE, STUBBORN] = ['/idle', '/stubborn'];
+/** Command of a program that prints lines and exits. Its arguments are `AFTER_MS CODE LINE…`. */
+export const EXITING = '/exiting';
+/** Command that no host has. */
+export const MISSING = '/no/such/program';
 
 export interface Launch {
   /** ID of the task. */
@@ -42,6 +47,7 @@ export interface Program {
   readonly process: Process;
   /** Sends the stop signal. */
   terminate(): void;
+  readonly output: string[];
   /** Exit code, once the process has ended. */
   exitCode: number | undefined;
 }
@@ -133,11 +139,15 @@ export class SimPrograms implements Programs {
         dns.resolve(gateways[0]!, addresses[0]!, name, family),
       );
     this.launched.set(launch.id, { program, addresses, socketsOf });
-    const [command] = launch.argv;
+    const [command, ...args] = launch.argv;
     if (command === this.client[0]) this.#runClient(program, socketsOf(program.process), variables);
     else if (command === this.server[0])
       this.#runServer({ ...launch, program, namespace, variables });
-    else if (command === IDLE) program.terminate = () => exit(program, 143);
+    else if (command === EXITING) printAndExit(program, args);
+    else if (command === VERSION_SERVER)
+      serveVersion(program.process, stack, args, variables.VERSION ?? 'none');
+    if (command === IDLE || command === EXITING || command === VERSION_SERVER)
+      program.terminate = () => exit(program, 143);
     return program;
   }
 
@@ -216,7 +226,12 @@ export class SimPrograms implements Programs {
 }
 
 function programOf(machine: Machine, stack: GuestStack): Program {
-  const program: Program = { process: machine.spawn(), terminate() {}, exitCode: undefined };
+  const program: Program = {
+    process: machine.spawn(),
+    terminate() {},
+    output: [],
+    exitCode: undefined,
+  };
   program.process.atExit.add(() => {
     if (stack.kernel.isDead) return;
     program.exitCode ??= 137;
@@ -228,6 +243,11 @@ function programOf(machine: Machine, stack: GuestStack): Program {
 function exit(program: Program, exitCode: number): void {
   program.exitCode = exitCode;
   program.process.kill();
+}
+
+function printAndExit(program: Program, [afterMs, code, ...lines]: readonly string[]): void {
+  program.output.push(...lines);
+  program.process.after(Number(afterMs), () => exit(program, Number(code)));
 }
 
 /** Resolves in the calling process when a program has ended. */

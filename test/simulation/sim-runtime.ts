@@ -1,10 +1,26 @@
 import type { Public } from '../../src/core/capabilities.ts';
+import { SYSTEM_CLOCK } from '../../src/io/system.ts';
 import type { RuntimeIo } from '../../src/node/tasks/node-tasks.ts';
 import type { TaskAssignment } from '../../src/protocol/session-protocol.ts';
+import { HealthState, HealthWatch } from '../../src/runtime/health-watch.ts';
 import type { SecretStore } from '../../src/runtime/secret-store.ts';
-import type { AdoptedTask, TaskExit, TaskRuntime } from '../../src/runtime/task-runtime.ts';
+import {
+  type AdoptedTask,
+  type LogOptions,
+  type LogRecord,
+  RuntimeError,
+  type TaskExit,
+  type TaskHealth,
+  type TaskRuntime,
+} from '../../src/runtime/task-runtime.ts';
 import type { HostKernel } from './host-kernel.ts';
-import { type Program, type SimPrograms, stopProgram, untilEnded } from './sim-programs.ts';
+import {
+  MISSING,
+  type Program,
+  type SimPrograms,
+  stopProgram,
+  untilEnded,
+} from './sim-programs.ts';
 
 /** Process tasks of a host by their IDs, as its state directory lists them. */
 export type TaskDirectory = Map<string, { program?: Program; pid?: number }>;
@@ -48,7 +64,8 @@ class SimProcesses implements TaskRuntime {
     });
   }
 
-  async prepare({ id }: TaskAssignment): Promise<string> {
+  async prepare({ id, argv: [command] }: TaskAssignment): Promise<string> {
+    if (command === MISSING) throw new RuntimeError({ code: 'COMMAND_NOT_FOUND', command });
     const { world } = this.#kernel.machine;
     if (!this.#tasks.has(id)) this.#tasks.set(id, {});
     await world.sleep(world.between(10, 200));
@@ -66,7 +83,18 @@ class SimProcesses implements TaskRuntime {
     return entry.pid;
   }
 
-  watchHealth(): undefined {}
+  /** Lets every check pass. */
+  watchHealth({ id, healthCheck }: TaskAssignment, isHealthy: boolean): TaskHealth | undefined {
+    if (healthCheck === undefined) return undefined;
+    const { startedMs, world } = this.#tasks.get(id)!.program!.process;
+    const startedAtMs = startedMs - world.current.startedMs;
+    const ended = Promise.resolve({ exitCode: 0, output: '', timedOut: false });
+    const probe = async () => ({ ended, kill() {} });
+    return new HealthWatch(
+      { clock: SYSTEM_CLOCK, probe, timeoutMs: healthCheck.timeoutMs },
+      new HealthState(healthCheck, startedAtMs, isHealthy),
+    );
+  }
 
   async exec(): Promise<never> {
     throw new Error('the task is simulated');
@@ -94,7 +122,11 @@ class SimProcesses implements TaskRuntime {
     this.#tasks.delete(taskId);
   }
 
-  async *logs(): AsyncGenerator<never> {}
+  async *logs(taskId: string, { tail }: LogOptions): AsyncGenerator<LogRecord> {
+    const { output = [] } = this.#tasks.get(taskId)?.program ?? {};
+    for (const line of output.slice(Math.max(0, output.length - (tail ?? output.length))))
+      yield { timestampMs: Date.now(), stream: 'stdout', line, partial: false };
+  }
 
   processDirectory(pid: number): string | undefined {
     const [taskId] = [...this.#tasks].find(([, one]) => one.pid === pid) ?? [];

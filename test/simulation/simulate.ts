@@ -56,6 +56,7 @@ function canSimulate({ operation, faults = [] }: Step): boolean {
 export async function withCluster(
   count: number,
   script: (bed: SimBed) => Promise<void>,
+  initFlags: readonly string[] = [],
 ): Promise<void> {
   const nodes = Array.from({ length: count }, (_, index) => ({
     name: `host${index + 1}`,
@@ -65,7 +66,7 @@ export async function withCluster(
   const world = new World(SEED);
   const bed = new SimBed(world, { ...drawSimulatedPlan(SEED, 0), nodes });
   await world
-    .run(LIMIT_MS, () => bed.formCluster().then(() => script(bed)))
+    .run(LIMIT_MS, () => bed.formClusterWith(initFlags).then(() => script(bed)))
     .finally(() => bed.close());
 }
 

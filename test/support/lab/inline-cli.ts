@@ -6,7 +6,6 @@ import { setTimeout as delay } from 'node:timers/promises';
 import { pathToFileURL } from 'node:url';
 import type { ProcessTerminal } from '../../../src/cli/common/terminal.ts';
 import { readBoundedFile } from '../../../src/io/bounded-file.ts';
-import type { Tunnel } from '../../../src/io/http/http-client.ts';
 import type { Output } from './lab.ts';
 
 /** Pattern of the commands that change a cluster through the agent's socket alone. */
@@ -40,17 +39,17 @@ export async function runInline(
   return await runWith(main, args, timeoutMs);
 }
 
-/** Runs a command with a program's `main`. `tunnel` leads to a simulated agent. */
+/** Runs a command with a program's `main`. `adapt` can lead it to a simulated agent. */
 export async function runWith(
   main: (args: readonly string[], terminal: ProcessTerminal) => Promise<number>,
   args: readonly string[],
   timeoutMs: number,
-  tunnel?: Tunnel,
+  adapt = (terminal: ProcessTerminal): ProcessTerminal => terminal,
 ): Promise<Output> {
   const output = { stdout: '', stderr: '' };
   const timeout = AbortSignal.timeout(timeoutMs);
   const code = await Promise.race([
-    main(args, { ...terminalOf(output, timeout), ...(tunnel && { tunnel }) }),
+    main(args, adapt(terminalOf(output, timeout))),
     new Promise((resolve) => timeout.addEventListener('abort', () => resolve('timeout'))),
   ]);
   if (code === 0) return output;

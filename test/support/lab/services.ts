@@ -366,7 +366,7 @@ export async function dropsOf({ agents }: Cluster): Promise<ReadonlyMap<string, 
 }
 
 /** Returns the sorted names of the gossip members that an agent considers alive. */
-export async function aliveMembers(agent: LabAgent): Promise<readonly string[]> {
+export async function aliveMembers(agent: Asked): Promise<readonly string[]> {
   const { gossip } = await statusOf(agent);
   const alive = gossip?.members.filter(({ state }) => state === 'alive') ?? [];
   return alive.map(({ name }) => name).sort();
