@@ -113,7 +113,7 @@ export const CLUSTER_GROUPS = [
   [
     'e2e/cni/cni-plugin',
     'e2e/network/{encrypted,multicast,traffic-rules}',
-    'e2e/services/{ejections,floating-failover}',
+    'e2e/services/{ejections,floating-drain,floating-failover}',
   ],
   ['e2e/network/idle-connections', 'e2e/services/lost-tasks'],
   [
@@ -296,7 +296,7 @@ export const SUITES = {
       'e2e/docker/docker-churn',
       'e2e/http/certificates',
       'e2e/network/{fairness,host-ports,packet-threads}',
-      'e2e/services/{port-readiness,rolling-update}',
+      'e2e/services/port-readiness',
     ],
     runs: 'ci',
     stage: 'heavy',

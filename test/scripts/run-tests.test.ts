@@ -38,9 +38,9 @@ test('the fault run has the machine to itself, and three managers get room', asy
   t.has(stageOf('cluster/fault-run'), { lanes: 1, spareLanes: undefined });
   const room = { lanes: 2, concurrency: 1, jobs: [{ isPreferred: true }] };
   t.has(stageOf('cluster/recovery'), room);
-  t.has(stageOf('services/rolling-update'), room);
+  t.has(stageOf('network/fairness'), room);
   t.strictSame(stageOf('cluster/recovery')?.spareLanes, [1, 3, 5]);
-  t.strictSame(stageOf('services/rolling-update')?.spareLanes, [3, 5], 'heavy traffic gets more');
+  t.strictSame(stageOf('network/fairness')?.spareLanes, [3, 5], 'heavy traffic gets more');
 });
 
 test('files that borrow one cluster share a process, once per engine', async (t) => {

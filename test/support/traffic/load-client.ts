@@ -2,19 +2,13 @@
 //
 //     load-client.ts RATE SLOW_EVERY_MS SLOW_MS TIMEOUT_MS URL...
 //
-// With the variable NAME_SERVER, resolves names there, and uses each answer for its whole TTL.
 // Sends RATE requests per second to the URLs in turn. Every SLOW_EVERY_MS (0 for never), adds a
 // request that the server delays by SLOW_MS. Prints `ready` after the first response. At a line or the
 // end of stdin, waits for all pending responses and prints a LoadReport as one JSON line. A further
 // line starts the next run.
-import { Resolver } from 'node:dns/promises';
-import { isIP } from 'node:net';
 import { createInterface } from 'node:readline';
-import { seededRandom } from '../seed.ts';
 import { getText } from './get-text.ts';
 import type { LoadReport } from './load.ts';
-
-const random = seededRandom();
 
 const [rateText, slowEveryText, slowText, timeoutText, ...urls] = process.argv.slice(2);
 const intervalMs = 1_000 / Number(rateText);
@@ -32,25 +26,8 @@ let startMs = 0;
 let due = 0;
 let slowDue = 0;
 
-const resolver = new Resolver();
-if (process.env.NAME_SERVER) resolver.setServers([process.env.NAME_SERVER]);
-const answers = new Map<string, { readonly addresses: string[]; readonly endMs: number }>();
-
-async function addressOf(name: string): Promise<string> {
-  let answer = answers.get(name);
-  if (answer === undefined || answer.endMs <= performance.now()) {
-    const askedMs = performance.now();
-    const records = await resolver.resolve4(name, { ttl: true });
-    const endMs = askedMs + (records[0]?.ttl ?? 0) * 1_000;
-    answer = { addresses: records.map(({ address }) => address), endMs };
-    answers.set(name, answer);
-  }
-  return answer.addresses[Math.floor(random.next() * answer.addresses.length)] ?? '';
-}
-
 async function ask(query: string): Promise<string> {
   const url = new URL(`${urls[turn++ % urls.length]}/${query}`);
-  if (process.env.NAME_SERVER && !isIP(url.hostname)) url.hostname = await addressOf(url.hostname);
   const { version } = JSON.parse(await getText(url, Number(timeoutText))) as { version: string };
   return version;
 }

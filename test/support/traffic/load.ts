@@ -39,8 +39,6 @@ export interface LoadOptions {
   readonly slowMs?: number;
   /** Timeout of a request. The default covers four retransmissions of a lost SYN. */
   readonly timeoutMs?: number;
-  /** DNS server for the names in the URLs. The client uses each answer for its whole TTL. */
-  readonly nameServer?: string;
 }
 
 /** Load generator on a lab host that sends requests on a fixed schedule. */
@@ -58,13 +56,10 @@ export class Load {
     lab: Lab,
     host: LabHost | string,
     urls: readonly string[],
-    { rate, slowEveryMs = 0, slowMs = 0, timeoutMs = 40_000, nameServer = '' }: LoadOptions,
+    { rate, slowEveryMs = 0, slowMs = 0, timeoutMs = 40_000 }: LoadOptions,
   ): Promise<Load> {
     const numbers = [rate, slowEveryMs, slowMs, timeoutMs].map(String);
-    const env = { ...process.env, NAME_SERVER: nameServer };
-    const load = new Load(
-      lab.spawn(host, [process.execPath, CLIENT, ...numbers, ...urls], { env }),
-    );
+    const load = new Load(lab.spawn(host, [process.execPath, CLIENT, ...numbers, ...urls]));
     await load.#lines.until(/^ready$/);
     return load;
   }
