@@ -108,7 +108,7 @@ const SLOW_FILES = [
 export const CLUSTER_GROUPS = [
   [
     'e2e/{cluster/ssh,diagnostics/capture,http/own-certificates,http/visibility,network/ipv6}',
-    'e2e/services/{canary,in-force,logs,proxies,scaling,service-flags,service-run,stack}',
+    'e2e/services/{canary,in-force,logs,proxies,service-flags,service-run,stack}',
   ],
   [
     'e2e/cni/cni-plugin',
