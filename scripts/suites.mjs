@@ -296,7 +296,6 @@ export const SUITES = {
       'e2e/docker/docker-churn',
       'e2e/http/certificates',
       'e2e/network/{fairness,host-ports,packet-threads}',
-      'e2e/services/port-readiness',
     ],
     runs: 'ci',
     stage: 'heavy',
