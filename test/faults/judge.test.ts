@@ -312,6 +312,7 @@ test('1: a new connection times out only if outages meet all of its SYNs', async
   const lost = request('unanswered', 10, 120);
   t.same(brokenBy(first, second, third, lost), []);
   t.same(brokenBy(pause(9, 16), pause(22, 33), second, third, lost), [1], 'an early SYN passed');
+  t.same(brokenBy(pause(9, 22), pause(24, 33), second, third, lost), [], 'no SYN was due between');
   t.same(brokenBy(first, pause(50, 60), third, lost), [1], 'one SYN had a free path');
   t.same(brokenBy(first, second, pause(85, 100), lost), [1], 'the last SYN had a free path');
   t.same(brokenBy(first, second, third, { ...lost, connectedMs: 45_000 }), [1]);

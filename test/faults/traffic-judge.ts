@@ -1,6 +1,13 @@
 // Decides whether docs/reference/guarantees.md allows the failure or the delay of a connection,
 // request or datagram. Each exception here has its sentence there.
-import { ANSWER_MS, DRAIN_MS, HANDSHAKE_MS, LAST_SYNS, REACTION_MS } from './bounds.ts';
+import {
+  ANSWER_MS,
+  DRAIN_MS,
+  EARLY_SYNS_MS,
+  HANDSHAKE_MS,
+  LAST_SYNS,
+  REACTION_MS,
+} from './bounds.ts';
 import { isBoundToTask, isDirect, ONSET_MS, type Path, pathOf } from './exchange-path.ts';
 import { type Exchange, eventsOf } from './history.ts';
 import { isPlanned, lacksOnlyAgent, lossOf, resetsNode, silencesNode } from './outages.ts';
@@ -64,7 +71,7 @@ function hasSpentSyns(exchange: Exchange, { outages }: Path): boolean {
   const isLost = ({ fromMs, toMs }: Span) =>
     askedMs + toMs <= atMs &&
     outages.some((one) => overlap(one, { fromMs: askedMs + fromMs, toMs: askedMs + toMs }));
-  const early = { fromMs: askedMs + FLIGHT_MS, toMs: askedMs + LAST_SYNS[0].fromMs };
+  const early = { fromMs: askedMs + FLIGHT_MS, toMs: askedMs + EARLY_SYNS_MS };
   if (isOpen || uncovered(early, outages).length > 0) return false;
   return [{ fromMs: 0, toMs: FLIGHT_MS }, ...LAST_SYNS].every(isLost);
 }
