@@ -12,6 +12,7 @@ import type { Simulated } from './simulate.ts';
 
 interface Result {
   readonly seed: number;
+  readonly nodes: number;
   readonly isOk: boolean;
   readonly simulatedMs: number;
   readonly cpuMs: number;
@@ -38,8 +39,9 @@ function saveEvidence(seed: number, { history, log }: Simulated): string {
 
 async function runSeed(seed: number): Promise<Result> {
   const { digestOf, drawSimulatedPlan, simulate } = await import('./simulate.ts');
+  const plan = drawSimulatedPlan(seed, seconds);
   const before = process.cpuUsage();
-  const run = await simulate(drawSimulatedPlan(seed, seconds));
+  const run = await simulate(plan);
   const { user, system } = process.cpuUsage(before);
   const { history, violations } = run;
   const isOk = violations.length === 0;
@@ -48,7 +50,7 @@ async function runSeed(seed: number): Promise<Result> {
   if (!isOk || flags.keep) lines.push(`History and logs: ${saveEvidence(seed, run)}`);
   console.log(lines.join('\n'));
   const simulatedMs = history.at(-1)!.atMs - history[0]!.atMs;
-  return { seed, isOk, simulatedMs, cpuMs: (user + system) / 1_000 };
+  return { seed, nodes: plan.nodes.length, isOk, simulatedMs, cpuMs: (user + system) / 1_000 };
 }
 
 /** Keeps each process for many seeds, because V8 needs some runs to optimize the code. */
@@ -64,9 +66,13 @@ async function runInProcesses(seeds: number[], jobs: number): Promise<void> {
     child.disconnect();
   };
   await Promise.all(Array.from({ length: Math.min(jobs, seeds.length) }, work));
-  const sum = (key: 'simulatedMs' | 'cpuMs') => results.reduce((all, one) => all + one[key], 0);
+  results.sort((a, b) => a.nodes - b.nodes || a.seed - b.seed);
+  for (const [nodes, runs] of Map.groupBy(results, (one) => one.nodes)) {
+    const sum = (key: 'simulatedMs' | 'cpuMs') => runs.reduce((all, one) => all + one[key], 0);
+    const speed = Math.round(sum('simulatedMs') / sum('cpuMs'));
+    console.log(`${speed} simulated seconds per CPU second with ${nodes} nodes`);
+  }
   const failed = results.filter(({ isOk }) => !isOk).map(({ seed }) => seed);
-  console.log(`${Math.round(sum('simulatedMs') / sum('cpuMs'))} simulated seconds per CPU second`);
   console.log(`${results.length - failed.length} passed, ${failed.length} failed ${failed}`.trim());
   process.exitCode = failed.length === 0 ? 0 : 1;
 }
