@@ -1,7 +1,7 @@
 import { createSocket, type SocketType, type Socket as UdpSocket } from 'node:dgram';
 import { connect, createServer, type Server, type Socket } from 'node:net';
-import { connect as connectTls } from 'node:tls';
 import { tlsAcceptor } from '../http/http-server.ts';
+import { tlsConnector } from '../pki/tls-connector.ts';
 import type { ConnectTls } from '../pki/tls-options.ts';
 import { limitSegments } from './tcp-segments.ts';
 
@@ -21,6 +21,6 @@ export const SYSTEM_NETWORK: Network = {
     return server.once('listening', () => limitSegments(server));
   },
   connect,
-  connectTls,
+  connectTls: tlsConnector(),
   tlsAcceptor,
 };

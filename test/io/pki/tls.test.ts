@@ -21,6 +21,7 @@ import {
 import { type Test, test } from 'tap';
 import { HttpError } from '../../../src/io/http/http-client.ts';
 import { explainDates, remoteAuthority } from '../../../src/io/pki/remote-authority.ts';
+import { tlsConnector } from '../../../src/io/pki/tls-connector.ts';
 import { type TlsIdentity, TlsIdentityFile } from '../../../src/io/pki/tls-identity.ts';
 import { tlsClientOptions, tlsServerOptions } from '../../../src/io/pki/tls-options.ts';
 import { peerOf } from '../../../src/io/pki/tls-peer.ts';
@@ -163,6 +164,22 @@ test('TLS session resumption is disabled, because a resumed session has no certi
       if (!isResumed) t.match(answer, { kind: 'node' });
     }
   }
+});
+
+test('each connection of a connector has the certificate and the roots of its options', async (t) => {
+  const server = await serve(t, manager);
+  const connectTls = tlsConnector();
+  const askAs = async (identity: TlsIdentity) =>
+    JSON.parse(await text(connectTls({ ...placeOf(server), ...tlsClientOptions(identity) })));
+  const worker = await identityFrom(root);
+  for (const [identity, nodeId] of [
+    [worker, 'node1'],
+    [worker, 'node1'],
+    [manager, 'manager1'],
+  ] as const) {
+    t.match(await askAs(identity), { identity: { nodeId }, isResumed: false });
+  }
+  await t.rejects(askAs({ ...manager, trust: foreign.certificate }), 'the root is trusted no more');
 });
 
 test('nodes with current certificates connect during and after a root CA rotation', async (t) => {
