@@ -109,7 +109,8 @@ export function planPool(suites, durations, cores = availableParallelism()) {
     // Other system tests spend a third of their time waiting for agents.
     { ...preferred('preferred'), lanes, spareLanes: [...ifIdle, ...ifQuiet, ...ifStill] },
     { jobs: parallel, lanes, spareLanes: [...ifIdle, ...ifQuiet, ...ifQuiet], fillers },
-    { jobs: fillers, lanes, spareLanes: [...ifIdle, ...ifIdle] },
+    // Many unit tests are short or wait for timers, and each start in a spare lane costs an idle second.
+    { jobs: fillers, lanes: lanes + half, spareLanes: ifIdle },
   ];
 }
 
