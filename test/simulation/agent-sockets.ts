@@ -34,6 +34,8 @@ class Pipe extends Duplex {
   readonly remotePort: number;
   connecting = false;
   timeout = 0;
+  /** Set by Node's HTTP. A parser that is never closed keeps the whole world in memory. */
+  declare parser?: { close(): void } | null;
   /** Takes the first data instead of the reader. Writes wait for it. */
   handshake: ((hello: string) => void) | undefined;
   readonly #machine: Machine;
@@ -55,6 +57,7 @@ class Pipe extends Duplex {
     this.remoteAddress = to.host;
     this.remotePort = to.port;
     process.atExit.add(this.#close);
+    process.world.atEnd.add(this.#closeParser);
   }
 
   connect(): this {
@@ -131,6 +134,7 @@ class Pipe extends Duplex {
 
   override _destroy(error: Error | null, done: (error: Error | null) => void): void {
     this.#idleTimer?.cancel();
+    this.#process.world.atEnd.delete(this.#closeParser);
     this.#close();
     done(error);
   }
@@ -142,6 +146,8 @@ class Pipe extends Duplex {
   readonly #close = (): void => {
     if (this.#process.atExit.delete(this.#close)) this.send('fin');
   };
+
+  readonly #closeParser = (): void => this.parser?.close();
 
   #reach(): Machine | undefined {
     const machine = this.#machine;

@@ -1,5 +1,6 @@
 // Virtual time for many processes in one. While a world runs, it replaces Node's timers, clocks and
 // `Math.random`, so the file that runs one needs a process of its own.
+import { getEventListeners } from 'node:events';
 import { syncBuiltinESMExports } from 'node:module';
 import timers from 'node:timers/promises';
 import type { Random } from '../../src/core/capabilities.ts';
@@ -14,6 +15,7 @@ const TURN_MS = 0.01;
 const BATCH = 512;
 
 const realImmediate = setImmediate;
+const realAny = AbortSignal.any;
 
 /** Timer with the methods of Node's that weft and Node's libraries call. */
 export class Timer implements Queued {
@@ -117,6 +119,8 @@ export class World {
   /** Process of the driver, and of all that is no part of a host. */
   readonly driver: Process = new Process(this);
   current: Process = this.driver;
+  /** Releases of what Node would keep of a killed process, and thus of the whole world. */
+  readonly atEnd: Set<() => void> = new Set();
   readonly #outside = new Process(this);
   readonly #events = new EventQueue<Timer>();
 
@@ -215,6 +219,15 @@ export class World {
           this.current.after(ms, () => controller.abort(reason()));
           return controller.signal;
         },
+        any: (signals: AbortSignal[]) => {
+          const signal = realAny(signals);
+          // Node keeps such a signal for as long as it has listeners.
+          this.atEnd.add(() => {
+            for (const listener of getEventListeners(signal, 'abort'))
+              signal.removeEventListener('abort', listener as () => void);
+          });
+          return signal;
+        },
       }),
       replace(performance, { now: () => this.nowMs - this.current.startedMs }),
       replace(Date, { now: () => this.epochMs + this.current.clockOffsetMs }),
@@ -227,7 +240,7 @@ export class World {
     return () => {
       this.current = this.driver;
       process.setUncaughtExceptionCaptureCallback(null);
-      for (const restore of undo) restore();
+      for (const restore of [...undo, ...this.atEnd]) restore();
       syncBuiltinESMExports();
     };
   }
