@@ -8,8 +8,8 @@ export const REACTION_MS = 5_000;
 export const ANNOUNCED_RESTART_MS = 60_000;
 export const SILENT_AGENT_MS = 30_000;
 export const SILENT_HOST_MS = 5_000;
-/** Time within which Linux sends all SYNs but the last three. */
-export const EARLY_SYNS_MS = 12_000;
+/** Time of the latest SYN before the last three. */
+export const EARLY_SYNS_MS = 11_000;
 /** Times of Linux's last three SYNs after the first one. They are later since Linux 6.5. */
 export const LAST_SYNS = [
   { fromMs: 15_000, toMs: 20_000 },
