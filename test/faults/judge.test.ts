@@ -312,11 +312,31 @@ test('1: a new connection times out only if outages meet all of its SYNs', async
   const lost = request('unanswered', 10, 120);
   t.same(brokenBy(first, second, third, lost), []);
   t.same(brokenBy(pause(9, 16), pause(22, 33), second, third, lost), [1], 'an early SYN passed');
-  t.same(brokenBy(pause(9, 22), pause(24, 33), second, third, lost), [], 'no SYN was due between');
+  t.same(
+    brokenBy(pause(9, 21.1), pause(24, 33), second, third, lost),
+    [],
+    'no SYN was due between',
+  );
   t.same(brokenBy(first, pause(50, 60), third, lost), [1], 'one SYN had a free path');
   t.same(brokenBy(first, second, pause(85, 100), lost), [1], 'the last SYN had a free path');
   t.same(brokenBy(first, second, third, { ...lost, connectedMs: 45_000 }), [1]);
   t.same(brokenBy(first, second, third, long('unanswered', 10, 120)), [1]);
+});
+
+test('1: beside silent tasks, only the task of a rebooted node may refuse before it listens', async (t) => {
+  const silence = [fault('sigstop', 'host2', 10, 30), fault('sigstop', 'host3', 10, 30)];
+  const [started, ready] = [
+    task('web4', 'web', 'host4', 25)[0]!,
+    task('web4', 'web', 'host4', 27)[1]!,
+  ];
+  const reboot = fault('power-cut', 'host4', 10, 18);
+  t.same(brokenBy(silence, reboot, started, ready, request('refused', 26)), []);
+  t.same(brokenBy(silence, reboot, started, ready, request('refused', 28)), [1], 'it listens');
+  t.same(
+    brokenBy(silence, started, ready, request('refused', 26)),
+    [1],
+    'its node knows the ports',
+  );
 });
 
 test('1: a new connection goes to another task', async (t) => {

@@ -2,7 +2,7 @@
 // traffic, so the time to judge an exchange does not grow with their number.
 import { DRAIN_MS, PLANNED_PROXY_DELAY_MS, PROXY_DELAY_MS, REACTION_MS } from './bounds.ts';
 import { type Event, type Exchange, eventsOf, type OperationEvent } from './history.ts';
-import { findOutages, lossOf, type Outage, silencesNode } from './outages.ts';
+import { findOutages, lossOf, type Outage, resetsNode, silencesNode } from './outages.ts';
 import { type Barrier, drains, type Plan, type ServicePlan } from './plan.ts';
 import {
   complement,
@@ -179,10 +179,16 @@ export class Timeline {
       });
     };
     const empty = gapsWithout(({ node }) => this.outagesOf(node).flatMap(lossOf));
-    return {
-      silent: gapsWithout(({ node }) => this.outagesOf(node)),
-      empty: empty.map((gap) => prolong(gap, REACTION_MS)),
-    };
+    const silent = gapsWithout(({ node }) => this.outagesOf(node));
+    // A node that has lost its memory during a gap knows no silent task, nor the ports of one.
+    const blindStarts = tasks.flatMap(({ node, startedMs, readyMs, endedMs }) => {
+      const gap = silent.find((one) => isWithin(startedMs, one));
+      const isBlind = this.outagesOf(node).some(
+        (one) => gap && resetsNode(one.cause) && overlap(one, { ...gap, toMs: startedMs }),
+      );
+      return isBlind ? { fromMs: startedMs, toMs: Math.min(readyMs, endedMs) } : [];
+    });
+    return { silent, empty: [...empty.map((gap) => prolong(gap, REACTION_MS)), ...blindStarts] };
   }
 
   #findTasks(): TaskLife[] {
