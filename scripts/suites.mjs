@@ -166,7 +166,7 @@ export const SUITES = {
   },
   faults: {
     about:
-      'fault runs: [--sites] [--seeds LIST] [--seconds N] [--jobs N] [--busy-loops N] [--judge FILE]',
+      'fault runs: [--sites] [--seeds LIST] [--seconds N] [--jobs N] [--busy-loops N] [--keep] [--judge FILE]',
     programs: { conntrack: { package: 'conntrack', for: 'fault runs' } },
     run: (_, flags) => runNode('test/faults/main.ts', ...flags),
   },

@@ -1,4 +1,19 @@
 // Reads the flags of the suites `faults` and `simulation`.
+import { type ParseArgsOptionsConfig, parseArgs } from 'node:util';
+
+/** Value of `--seeds` without that flag. The runner has turned a `--seed` into this variable. */
+export const DEFAULT_SEEDS: string = process.env.WEFT_TEST_SEED ?? '1-30';
+
+export function readFlags<Options extends ParseArgsOptionsConfig>(
+  options: Options,
+): ReturnType<typeof parseArgs<{ options: Options }>>['values'] {
+  try {
+    return parseArgs({ options }).values;
+  } catch (error) {
+    const names = Object.keys(options).map((name) => `--${name}`);
+    return refuse(`${(error as Error).message}: expected ${names.join(', ')}`);
+  }
+}
 
 export function refuse(message: string): never {
   console.error(message);

@@ -3,10 +3,9 @@
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { existsSync } from 'node:fs';
-import { parseArgs } from 'node:util';
 import { canMakeLab } from '../support/lab/lab.ts';
 import { run } from './driver.ts';
-import { countOf, parseSeeds, refuse } from './flags.ts';
+import { countOf, DEFAULT_SEEDS, parseSeeds, readFlags, refuse } from './flags.ts';
 import type { Violation } from './guarantees.ts';
 import type { Event } from './history.ts';
 import { Journal } from './journal.ts';
@@ -17,16 +16,14 @@ import { explain, summarize } from './report.ts';
 /** Shell script that keeps one core busy until its parent has exited. */
 const BUSY_LOOP = 'while kill -0 $PPID; do :; done';
 
-const { values: flags } = parseArgs({
-  options: {
-    seeds: { type: 'string', default: '1-30' },
-    seconds: { type: 'string', default: '180' },
-    'busy-loops': { type: 'string', default: '0' },
-    jobs: { type: 'string', default: '1' },
-    sites: { type: 'boolean', default: false },
-    keep: { type: 'boolean', default: false },
-    judge: { type: 'string' },
-  },
+const flags = readFlags({
+  seeds: { type: 'string', default: DEFAULT_SEEDS },
+  seconds: { type: 'string', default: '180' },
+  'busy-loops': { type: 'string', default: '0' },
+  jobs: { type: 'string', default: '1' },
+  sites: { type: 'boolean', default: false },
+  keep: { type: 'boolean', default: false },
+  judge: { type: 'string' },
 });
 
 /** Prints a result in one write, so that concurrent runs do not mix their lines. */

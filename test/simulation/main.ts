@@ -5,8 +5,7 @@ import { once } from 'node:events';
 import { mkdirSync, writeFileSync } from 'node:fs';
 import { availableParallelism, tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { parseArgs } from 'node:util';
-import { countOf, parseSeeds } from '../faults/flags.ts';
+import { countOf, DEFAULT_SEEDS, parseSeeds, readFlags } from '../faults/flags.ts';
 import { explain, summarize } from '../faults/report.ts';
 import type { Simulated } from './simulate.ts';
 
@@ -18,13 +17,11 @@ interface Result {
   readonly cpuMs: number;
 }
 
-const { values: flags } = parseArgs({
-  options: {
-    seeds: { type: 'string', default: '1-30' },
-    seconds: { type: 'string', default: '600' },
-    jobs: { type: 'string', default: `${availableParallelism()}` },
-    keep: { type: 'boolean', default: false },
-  },
+const flags = readFlags({
+  seeds: { type: 'string', default: DEFAULT_SEEDS },
+  seconds: { type: 'string', default: '600' },
+  jobs: { type: 'string', default: `${availableParallelism()}` },
+  keep: { type: 'boolean', default: false },
 });
 const seconds = countOf('seconds', flags.seconds, 1);
 
