@@ -40,9 +40,11 @@ export function untilLogged(bed: SimBed, node: SimNode, pattern: RegExp): Promis
 export async function runningTasks(bed: SimBed, service: string, count: number) {
   const filters = JSON.stringify({ service: [service], 'desired-state': ['running'] });
   let tasks: readonly Task[] = [];
-  await until(bed, `${service} has ${count} tasks`, async () => {
+  await bed.until(`${service} has ${count} tasks`, async () => {
     tasks = await bed.call('GET', '/tasks', { query: { filters } });
-    return tasks.length === count && tasks.every(({ Status }) => Status.State === 'running');
+    const states = tasks.map(({ Status }) => Status.State);
+    const isDone = states.length === count && states.every((state) => state === 'running');
+    return isDone ? [] : [`it has ${states.join(', ') || 'none'}`];
   });
   return tasks.map(({ ID: id, NodeID }): RunningTask => {
     const node = bed.nodes.find((one) => one.running?.node?.options.identity.nodeId === NodeID)!;

@@ -7,6 +7,7 @@ import type { Event } from '../faults/history.ts';
 import { judge } from '../faults/judge.ts';
 import { BARE, drawPlan, type Fault, type Plan, type Step, usualMs } from '../faults/plan.ts';
 import { execute } from '../faults/steps.ts';
+import { recordLog } from '../support/lab/agent-record.ts';
 import { quietTerminal } from '../support/lab/inline-cli.ts';
 import { SEED } from '../support/seed.ts';
 import { SimBed } from './sim-bed.ts';
@@ -67,7 +68,10 @@ export async function withCluster(
   const bed = new SimBed(world, { ...drawSimulatedPlan(SEED, 0), nodes });
   await world
     .run(LIMIT_MS, () => bed.formClusterWith(initFlags).then(() => script(bed)))
-    .finally(() => bed.close());
+    .finally(() => {
+      bed.close();
+      recordLog('simulated-agents', `${bed.log.join('\n')}\n`);
+    });
 }
 
 /** Returns a short hash of everything that a run has recorded. */
