@@ -239,6 +239,8 @@ export class SecurePeer {
       // timestamp of the peer. Traffic on a working session cancels it.
       const atMs = this.#deps.clock.nowMs() + CROSSING_MS;
       this.#newHandshakeAtMs = Math.min(this.#newHandshakeAtMs, atMs);
+      if (this.#attempt !== undefined && atMs < this.#attempt.retryAtMs)
+        this.#attempt = { ...this.#attempt, retryAtMs: atMs };
       return dropped('replayed');
     }
     this.#lastTimestamp = timestamp;
@@ -253,7 +255,8 @@ export class SecurePeer {
     this.#unanswered = undefined;
     this.#mayAnswerAtMs = nowMs + INITIATION_INTERVAL_MS;
     const attempt = this.#attempt;
-    if (this.#winsTie && attempt !== undefined && nowMs - attempt.sentAtMs < CROSSING_MS) {
+    // A retry wins no tie, because the peer may be refusing this node's timestamps.
+    if (this.#winsTie && attempt !== undefined && nowMs - attempt.startedAtMs < CROSSING_MS) {
       return dropped('crossed');
     }
     const response = handshake.respond(this.#deps.identity.crypto.generateKeyPair(), EMPTY);

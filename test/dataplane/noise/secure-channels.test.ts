@@ -285,6 +285,37 @@ test('a node that restarts with an earlier clock reaches a peer that has nothing
   t.end();
 });
 
+test('a node that restarts with an earlier clock needs 2 s, even if both nodes initiate', (t) => {
+  for (const order of ['slice', 'toReversed'] as const) {
+    for (const awayMs of [0, 16_000, 18_000]) {
+      const sim = new NoiseSim(2);
+      const [a, b] = sim.nodes[order]() as [SimNode, SimNode];
+      const exchangeFor = (ms: number) => {
+        for (let left = ms; left > 0; left -= 100) {
+          sim.send(a, b);
+          sim.send(b, a);
+          sim.deliver();
+          sim.advance(100);
+        }
+      };
+      sim.run(10, () => sim.send(a, b));
+      sim.introduce(a, []);
+      exchangeFor(awayMs);
+      a.channels = new SecureChannels({
+        identity: { crypto, staticKeys: a.keys, prologue: new Uint8Array() },
+        clock: { ...sim.clock, epochMs: () => 1_000 },
+        random: seededRandom(1),
+        timestampFloorMs: 0,
+      });
+      sim.introduce(a, [b]);
+      exchangeFor(2_000);
+      t.ok(b.drops.includes('replayed'));
+      t.ok(sim.send(a, b) && sim.send(b, a), `after an absence of ${awayMs} ms`);
+    }
+  }
+  t.end();
+});
+
 test('a removed peer is refused and loses its encryption sessions immediately', (t) => {
   const [sim, a, b] = connected();
   sim.introduce(b, []);
