@@ -649,6 +649,10 @@ test('5: no short fault stops a healthy task', async (t) => {
   t.same(brokenBy(stopped, fault('sigstop', 'host2', 1, 38)), []);
   t.same(brokenBy(stopped, fault('partition', 'host2', 30, 38)), []);
   t.same(brokenBy(stopped, operation({ kind: 'drain', node: 'host2' }, 30, 50)), []);
+  const drain = operation({ kind: 'drain', node: 'host2' }, 30, 50);
+  const startedAt = (at: number) => [...task('web5', 'web', 'host2', at), stop('web5', 40)];
+  t.same(brokenBy(drain, startedAt(31)), [], 'it was assigned before the drain');
+  t.same(brokenBy(drain, startedAt(36)), [5]);
   t.same(brokenBy(stopped, operation(UPDATE, 30, 50)), []);
   t.same(brokenBy(stopped, { kind: 'phase', atMs: 39_000, phase: 'removal' }), []);
 });

@@ -244,7 +244,8 @@ function mustStop(event: OperationEvent, task: TaskLife, all: readonly TaskLife[
   const { operation, beganMs } = event;
   const isOld = task.startedMs < beganMs;
   if (!isWithin(task.endedMs, spanOf(event))) return false;
-  if (drains(operation, task.node)) return isOld;
+  // A task that was assigned just before a drain can still start.
+  if (drains(operation, task.node)) return task.startedMs < beganMs + REACTION_MS;
   if (!('service' in operation) || operation.service !== task.service) return false;
   if (operation.kind === 'update') return isOld;
   if (operation.kind === 'canary') return isOld === operation.isPromoted;
