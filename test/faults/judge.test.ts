@@ -180,6 +180,15 @@ test('1: a silent task can delay the reset of a connection that a reboot has end
   t.same(brokenBy(absence, silence, late), [1], 'a node that knows the task needs no search');
 });
 
+test('1: a client may wait in vain for a lost answer that a FIN has overtaken', async (t) => {
+  const loss = fault('lost-replies', 'outside', 10, 19);
+  const waiting = long('unanswered', 11, 121, enteringAt('host4'));
+  const crash = (at: number): Event => ({ kind: 'crashed', atMs: at * 1_000, task: 'web2' });
+  t.same(brokenBy(loss, crash(23), waiting), []);
+  t.same(brokenBy(loss, crash(15), waiting), [1], 'the FIN is lost too, so the client sends again');
+  t.same(brokenBy(loss, crash(30), waiting), [1], 'the task has repeated its answer');
+});
+
 test('1: a connection breaks only with an end, by a rule, or beyond a grace time', async (t) => {
   const broken = long('broken', 20);
   t.same(brokenBy(broken), [1], 'without a fault');

@@ -94,7 +94,16 @@ function firstOrphanedMs(exchange: Exchange, path: Path): number {
         // The retransmission after the outage comes too late.
         endedMs <= 2 * outage.toMs - Math.min(outage.toMs, exchange.askedMs) + REACTION_MS,
     );
-  const ended = isDirect(exchange) ? path.servers.filter(isHidden) : [];
+  // The FIN of a task acknowledges the message whose answer was lost, and stands for the reset.
+  const overtakesAnswer = ({ endedMs }: TaskLife) =>
+    isBoundToTask(exchange) &&
+    path.outages.some(
+      (outage) =>
+        outage.cause === 'lost-replies' &&
+        isWithin(exchange.askedMs, outage) &&
+        isWithin(endedMs, { fromMs: outage.toMs, toMs: 2 * outage.toMs - exchange.askedMs }),
+    );
+  const ended = path.servers.filter(isDirect(exchange) ? isHidden : overtakesAnswer);
   return Math.min(...inFlight.map(({ lostMs }) => lostMs), ...ended.map(({ endedMs }) => endedMs));
 }
 
