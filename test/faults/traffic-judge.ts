@@ -339,6 +339,21 @@ function apparentMoves(timeline: Timeline, { route, outcome }: Exchange): Span[]
   ];
 }
 
+/** Returns the starts of tasks that may end the idleness of a session that a restart has ended. */
+function firstUsesAfterRestart(timeline: Timeline, exchange: Exchange, path: Path): Span[] {
+  if (exchange.answer !== undefined) return [];
+  return path.servers.flatMap((server) =>
+    [server, timeline.task(exchange.client)!]
+      .filter(({ startedMs }) =>
+        timeline.outagesOf(server.node).some((one) => one.toMs <= startedMs),
+      )
+      .map(({ startedMs, readyMs }) => ({
+        fromMs: startedMs,
+        toMs: readyMs < NEVER ? readyMs : startedMs,
+      })),
+  );
+}
+
 /** Demands more than the guarantees, which cover no datagram: a loss needs an event on its path. */
 function mayLoseDatagram(timeline: Timeline, exchange: Exchange, path: Path): boolean {
   const { askedMs, client, route } = exchange;
@@ -358,6 +373,7 @@ function mayLoseDatagram(timeline: Timeline, exchange: Exchange, path: Path): bo
     ...(route.entrance === 'floating' ? path.shut : []),
     ...[...path.servers, timeline.task(client)!].map(endOf),
     ...apparentMoves(timeline, exchange),
+    ...(isFragile ? firstUsesAfterRestart(timeline, exchange, path) : []),
   ];
   return [
     ...events.map((span) => prolong(span, REACTION_MS)),
