@@ -22,5 +22,9 @@ export const HANDSHAKE_MS = 7_000;
 export const DRAIN_MS = 5_000;
 /** Maximum time for which a stopping task first serves the clients of its own address. */
 export const PROXY_DELAY_MS = 40_000;
-/** The same time for the services of a plan, which set `--proxy-delay`. */
+/** The `--proxy-delay` of a plan's services. */
 export const PLANNED_PROXY_DELAY_MS = 1_000;
+/** Time for which a client may use a DNS answer with the address of a stopping task. */
+const ANSWER_LIFE_MS = 5_200;
+/** Longest time from the start of a planned task's drain to its stop signal. */
+export const PLANNED_STOP_MS = ANSWER_LIFE_MS + 2 * PLANNED_PROXY_DELAY_MS + DRAIN_MS;

@@ -371,6 +371,7 @@ test('1: a new connection goes to another task', async (t) => {
   t.same(brokenBy(crash, late(18, directTo('web3'))), [], 'the client has chosen the task');
   t.same(brokenBy(crash, late(18), fault('sigstop', 'host2', 12, 29)), [], 'no task is left');
   t.same(brokenBy(crash, late(18), operation(UPDATE, 9, 40), stop('web2', 22)), [], 'one drains');
+  t.same(brokenBy(crash, late(18), operation(UPDATE, 9, 40), stop('web2', 29)), [], 'for 12 s');
   t.same(brokenBy(crash, late(18), operation(UPDATE, 9, 50), stop('web2', 45)), [1], 'not yet');
 });
 

@@ -1,6 +1,6 @@
 // Derives from a history the facts on which the guarantees depend. Only the constructor reads the
 // traffic, so the time to judge an exchange does not grow with their number.
-import { DRAIN_MS, PLANNED_PROXY_DELAY_MS, PROXY_DELAY_MS, REACTION_MS } from './bounds.ts';
+import { PLANNED_STOP_MS, PROXY_DELAY_MS, REACTION_MS } from './bounds.ts';
 import { type Event, type Exchange, eventsOf, type OperationEvent } from './history.ts';
 import { findOutages, lossOf, type Outage, resetsNode, silencesNode } from './outages.ts';
 import { type Barrier, drains, type Plan, type ServicePlan } from './plan.ts';
@@ -232,10 +232,8 @@ function connectionOf(exchange: Exchange): string {
 }
 
 /** Returns the time in which a task must take new connections. No event marks a drain's start. */
-export function dutyOf({ readyMs, endedMs, lostMs, stoppedBy }: TaskLife): Span {
-  const drainedMs = stoppedBy
-    ? Math.max(stoppedBy.beganMs, endedMs - DRAIN_MS - PLANNED_PROXY_DELAY_MS)
-    : endedMs;
+function dutyOf({ readyMs, endedMs, lostMs, stoppedBy }: TaskLife): Span {
+  const drainedMs = stoppedBy ? Math.max(stoppedBy.beganMs, endedMs - PLANNED_STOP_MS) : endedMs;
   return { fromMs: readyMs, toMs: Math.min(lostMs, drainedMs) };
 }
 
