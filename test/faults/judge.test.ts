@@ -674,6 +674,14 @@ test('5: no short fault stops a healthy task', async (t) => {
   const startedAt = (at: number) => [...task('web5', 'web', 'host2', at), stop('web5', 40)];
   t.same(brokenBy(drain, startedAt(31)), [], 'it was assigned before the drain');
   t.same(brokenBy(drain, startedAt(36)), [5]);
+  const update = operation(UPDATE, 30, 50);
+  const crashed: Event[] = [
+    ...task('old5', 'web', 'host3'),
+    { kind: 'crashed', atMs: 25_000, task: 'old5' },
+  ];
+  t.same(brokenBy(update, crashed, startedAt(31)), [], 'it replaces a lost task');
+  t.same(brokenBy(update, startedAt(31)), [5]);
+  t.same(brokenBy(update, crashed, startedAt(36)), [5]);
   t.same(brokenBy(stopped, operation(UPDATE, 30, 50)), []);
   t.same(brokenBy(stopped, { kind: 'phase', atMs: 39_000, phase: 'removal' }), []);
 });

@@ -240,17 +240,21 @@ function dutyOf({ readyMs, endedMs, lostMs, stoppedBy }: TaskLife): Span {
 /** Checks whether a task has ended during an operation that calls for its end. */
 function mustStop(event: OperationEvent, task: TaskLife, all: readonly TaskLife[]): boolean {
   const { operation, beganMs } = event;
-  const isOld = task.startedMs < beganMs;
   if (!isWithin(task.endedMs, spanOf(event))) return false;
-  // A task that was assigned just before a drain can still start.
-  if (drains(operation, task.node)) return task.startedMs < beganMs + REACTION_MS;
+  // A task that was assigned just before an operation can still start.
+  const startsEarly = (one: TaskLife) => one.startedMs < beganMs + REACTION_MS;
+  if (drains(operation, task.node)) return startsEarly(task);
   if (!('service' in operation) || operation.service !== task.service) return false;
-  if (operation.kind === 'update') return isOld;
-  if (operation.kind === 'canary') return isOld === operation.isPromoted;
-  const staying = all.filter(
-    (one) => one.service === task.service && one.startedMs < beganMs && one.endedMs > task.endedMs,
-  );
-  return isOld && staying.length >= operation.replicas;
+  const own = all.filter((one) => one.service === task.service);
+  const old = own.filter((one) => one.startedMs < beganMs);
+  const replacesLoss = ({ slot }: TaskLife) =>
+    (old.findLast((one) => one.slot === slot)?.lostMs ?? NEVER) < beganMs;
+  const mayBeOld = (one: TaskLife) => old.includes(one) || (startsEarly(one) && replacesLoss(one));
+  if (operation.kind === 'update') return mayBeOld(task);
+  if (operation.kind === 'canary')
+    return operation.isPromoted ? mayBeOld(task) : !old.includes(task);
+  const staying = own.filter((one) => mayBeOld(one) && one.endedMs > task.endedMs);
+  return mayBeOld(task) && staying.length >= operation.replicas;
 }
 
 function findTenures(history: readonly Event[]): Tenure[] {
