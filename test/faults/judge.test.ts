@@ -651,6 +651,15 @@ test('4: all nodes agree on the task of a sticky client', async (t) => {
   t.same(brokenBy(visits('sticky2', 20, 30), elsewhere('sticky3')), [4]);
   t.same(brokenBy(visits('sticky2', 20, 30), elsewhere('sticky2')), []);
   t.same(brokenBy(visits('sticky2', 20, 30), elsewhere('sticky3'), scale), []);
+
+  const moved = [...visits('sticky2', 0, 10), ...visits('sticky3', 60, 70)].map(atHost4);
+  const reboot = fault('power-cut', 'host4', 15, 20);
+  const later = operation({ kind: 'scale', service: 'sticky', replicas: 3 }, 40, 45);
+  t.same(brokenBy(moved, reboot), [4]);
+  t.same(brokenBy(moved, later), [4]);
+  t.same(brokenBy(moved, reboot, later), [], 'the node has forgotten the client');
+  const known = [...elsewhere('sticky2'), ...moved].sort((a, b) => a.atMs - b.atMs);
+  t.same(brokenBy(known, reboot, later), [4], 'it knows the client again');
 });
 
 test('5: no short fault stops a healthy task', async (t) => {

@@ -82,11 +82,7 @@ function follow(timeline: Timeline, visits: readonly Exchange[]) {
   const anyDiversions = [...diversions.values()].flat();
   // Scaling moves the clients that a node does not know: those of a route, and all after a reboot.
   const scalings = scalingsOf(timeline, route.service);
-  const moves = isByName
-    ? scalings
-    : entryOutages.filter(
-        ({ cause, fromMs }) => resetsNode(cause) && fromMs > (scalings[0]?.fromMs ?? NEVER),
-      );
+  const moves = isByName ? scalings : entryOutages.filter(({ cause }) => resetsNode(cause));
   const violations: Violation[] = [];
   /** Latest visit to the client's own task. */
   let home: Exchange | undefined;
@@ -94,7 +90,8 @@ function follow(timeline: Timeline, visits: readonly Exchange[]) {
     const own = timeline.task(home?.answer?.task);
     const away = { fromMs: home?.atMs ?? NEVER, toMs: visit.atMs };
     const hasEnded = own !== undefined && Math.min(own.lostMs, own.endedMs) <= visit.atMs;
-    if (hasEnded || moves.some((span) => overlap(span, away))) home = undefined;
+    const isScaled = scalings.some(({ fromMs }) => fromMs < visit.atMs);
+    if (hasEnded || (isScaled && moves.some((span) => overlap(span, away)))) home = undefined;
     if (home?.answer?.task !== visit.answer?.task) {
       const spans = home === undefined ? anyDiversions : diversions.get(own!)!;
       if (spans.some((span) => overlap(span, { fromMs: visit.openedMs, toMs: visit.atMs })))
