@@ -117,7 +117,7 @@ export function entryOutagesOf(timeline: Timeline, { client, route }: Exchange):
   const isEntry = (outage: Outage) =>
     route.entrance === 'floating'
       ? holdersOf(timeline, route.host, outage).includes(outage.node)
-      : outage.node === (route.node ?? timeline.task(client)?.node);
+      : outage.node === timeline.entryOf({ client, route });
   // The host routes the packets of outside clients, and the answers of its DNS server. The faults of
   // its routing concern only IPv4.
   const isHit = (outage: Outage) =>

@@ -196,7 +196,9 @@ test('2: an encrypted path may lose its first datagram after a restart', async (
   const lost = (at: number) =>
     lostDatagram(at, { route, address: 'address of guarded4', answer: undefined });
   t.same(brokenBy(restart, successor, lost(41)), []);
-  t.same(brokenBy(restart, successor, lost(47)), [2], 'the path is in use');
+  const use = request('answered', 42, 42, { route, answer: { task: 'guarded4', atMs: 42_000 } });
+  t.same(brokenBy(restart, successor, lost(47)), []);
+  t.same(brokenBy(restart, successor, use, lost(47)), [2], 'the path is in use');
   t.same(brokenBy(successor, lost(41)), [2], 'without a restart');
 });
 

@@ -153,13 +153,12 @@ function lostWrites({ history }: Timeline): Violation[] {
 function removedServers(timeline: Timeline): Violation[] {
   return eventsOf(timeline.history, 'removed').flatMap(({ node, beganMs, atMs }): Violation[] => {
     const events = eventsOf(timeline.history, 'exchange').filter((exchange) => {
-      const { client, route, openedMs, answer } = exchange;
+      const { route, openedMs, answer } = exchange;
       // An answer on an older connection may have been on its way.
       const fromMs = beganMs + (openedMs > beganMs ? 0 : ANSWER_MS);
       if (answer === undefined || !isWithin(answer.atMs, { fromMs, toMs: atMs })) return false;
       const isServer = timeline.task(answer.task)?.node === node;
-      if (route.entrance !== 'floating')
-        return isServer !== ((route.node ?? timeline.task(client)?.node) === node);
+      if (route.entrance !== 'floating') return isServer !== (timeline.entryOf(exchange) === node);
       const holders = holdersOf(timeline, route.host, { fromMs, toMs: answer.atMs });
       return isServer && !holders.includes(node);
     });

@@ -51,7 +51,7 @@ function disagreements(timeline: Timeline, homes: readonly Exchange[]): Violatio
 function follow(timeline: Timeline, visits: readonly Exchange[]) {
   const { client, route } = visits[0]!;
   const isByName = route.hostName !== undefined;
-  const entry = route.node ?? timeline.task(client)?.node;
+  const entry = timeline.entryOf({ client, route });
   const entryOutages = entryOutagesOf(timeline, visits[0]!);
   const ejections = eventsOf(timeline.history, 'ejection');
   const suspicions = eventsOf(timeline.history, 'suspicion');

@@ -112,6 +112,11 @@ export class Timeline {
     return this.#tasksById.get(id);
   }
 
+  /** Returns the node at which an exchange enters the cluster, except at a floating address. */
+  entryOf({ route, client }: Pick<Exchange, 'route' | 'client'>): string | undefined {
+    return route.node ?? this.task(client)?.node;
+  }
+
   tasksOf(service: string): TaskLife[] {
     return this.tasks.filter((task) => task.service === service);
   }

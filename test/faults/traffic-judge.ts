@@ -10,7 +10,14 @@ import {
 } from './bounds.ts';
 import { isBoundToTask, isDirect, ONSET_MS, type Path, pathOf } from './exchange-path.ts';
 import { type Exchange, eventsOf } from './history.ts';
-import { isPlanned, lacksOnlyAgent, lossOf, resetsNode, silencesNode } from './outages.ts';
+import {
+  isPlanned,
+  lacksOnlyAgent,
+  lossOf,
+  resetsNode,
+  restartsAgent,
+  silencesNode,
+} from './outages.ts';
 import { SMALL_BACKLOG } from './plan.ts';
 import {
   coveredMs,
@@ -339,19 +346,29 @@ function apparentMoves(timeline: Timeline, { route, outcome }: Exchange): Span[]
   ];
 }
 
-/** Returns the starts of tasks that may end the idleness of a session that a restart has ended. */
-function firstUsesAfterRestart(timeline: Timeline, exchange: Exchange, path: Path): Span[] {
-  if (exchange.answer !== undefined) return [];
-  return path.servers.flatMap((server) =>
-    [server, timeline.task(exchange.client)!]
-      .filter(({ startedMs }) =>
-        timeline.outagesOf(server.node).some((one) => one.toMs <= startedMs),
-      )
-      .map(({ startedMs, readyMs }) => ({
-        fromMs: startedMs,
-        toMs: readyMs < NEVER ? readyMs : startedMs,
-      })),
+function isEncrypted(timeline: Timeline, exchange: Exchange, node: string): boolean {
+  return (
+    timeline.service(exchange.route.service)?.network === 'encrypted' ||
+    timeline.encrypts(timeline.entryOf(exchange), node, exchange.askedMs)
   );
+}
+
+/** Checks whether a flow is the first use of an encrypted path since a restart at its far end. */
+function isFirstUseAfterRestart(timeline: Timeline, exchange: Exchange, node: string): boolean {
+  const { answer, askedMs } = exchange;
+  const entry = timeline.entryOf(exchange);
+  if (answer !== undefined || node === entry || !isEncrypted(timeline, exchange, node))
+    return false;
+  const restart = timeline
+    .outagesOf(node)
+    .findLast((one) => restartsAgent(one) && one.toMs <= askedMs);
+  const isUse = (one: Exchange) =>
+    one.answer !== undefined &&
+    isWithin(one.answer.atMs, { fromMs: restart!.toMs, toMs: askedMs - FLIGHT_MS }) &&
+    timeline.task(one.answer.task)?.node === node &&
+    timeline.entryOf(one) === entry &&
+    isEncrypted(timeline, one, node);
+  return restart !== undefined && !eventsOf(timeline.history, 'exchange').some(isUse);
 }
 
 /** Demands more than the guarantees, which cover no datagram: a loss needs an event on its path. */
@@ -359,10 +376,8 @@ function mayLoseDatagram(timeline: Timeline, exchange: Exchange, path: Path): bo
   const { askedMs, client, route } = exchange;
   // Packets wait for a restarting agent. But the next agent cannot decrypt them, and a floating
   // address takes no queue along.
-  const entry = route.node ?? timeline.task(client)?.node;
   const isFragile =
-    timeline.service(route.service)?.network === 'encrypted' ||
-    path.servers.some(({ node }) => timeline.encrypts(entry, node, askedMs)) ||
+    path.servers.some(({ node }) => isEncrypted(timeline, exchange, node)) ||
     route.entrance === 'floating';
   // A flow whose task has ended can go to any other task.
   const hasMoved = path.servers.some((task) => endOf(task).fromMs <= askedMs);
@@ -373,9 +388,8 @@ function mayLoseDatagram(timeline: Timeline, exchange: Exchange, path: Path): bo
     ...(route.entrance === 'floating' ? path.shut : []),
     ...[...path.servers, timeline.task(client)!].map(endOf),
     ...apparentMoves(timeline, exchange),
-    ...(isFragile ? firstUsesAfterRestart(timeline, exchange, path) : []),
   ];
-  return [
+  const isInEvent = [
     ...events.map((span) => prolong(span, REACTION_MS)),
     ...[
       ...path.closures,
@@ -383,4 +397,7 @@ function mayLoseDatagram(timeline: Timeline, exchange: Exchange, path: Path): bo
       ...heldSpans(timeline, exchange),
     ],
   ].some(({ fromMs, toMs }) => isWithin(askedMs, { fromMs: fromMs - FLIGHT_MS, toMs }));
+  return (
+    isInEvent || path.servers.some(({ node }) => isFirstUseAfterRestart(timeline, exchange, node))
+  );
 }
