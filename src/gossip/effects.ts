@@ -41,6 +41,8 @@ export type GossipEvent =
   | { readonly kind: 'member'; readonly change: MemberChange; readonly member: MemberView }
   | { readonly kind: 'conflict'; readonly member: MemberView; readonly claimed: PeerAddress }
   | ({ readonly kind: 'endpoints' } & EndpointChange)
+  /** First record of a known node's next generation. */
+  | { readonly kind: 'restarted'; readonly node: string }
   /** Request of the peer `to`, which the agent confirms after applying all earlier events. */
   | { readonly kind: 'confirm'; readonly to: PeerAddress; readonly id: number }
   /** Result of a confirmation request: all members but `missing` have applied the changes. */

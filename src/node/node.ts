@@ -290,6 +290,7 @@ export class Node {
         routes: this.transport.site,
         roundTripOf: this.paths.roundTripOf,
         onFailed: onPeerFailed,
+        onRestarted: (nodeId) => this.transport.encryption.restarted(nodeId),
         graceTimes: () => this.assignments?.liveness,
         onMember: (change, member) => {
           if (member.state === 'alive')

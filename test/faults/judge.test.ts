@@ -189,19 +189,6 @@ test('1: a client may wait in vain for a lost answer that a FIN has overtaken', 
   t.same(brokenBy(loss, crash(30), waiting), [1], 'the task has repeated its answer');
 });
 
-test('2: an encrypted path may lose its first datagram after a restart', async (t) => {
-  const restart = operation({ kind: 'restart', node: 'host4' }, 10, 11);
-  const successor = task('guarded4', 'guarded', 'host4', 40);
-  const route = { ...vipOf('guarded'), entrance: 'task' };
-  const lost = (at: number) =>
-    lostDatagram(at, { route, address: 'address of guarded4', answer: undefined });
-  t.same(brokenBy(restart, successor, lost(41)), []);
-  const use = request('answered', 42, 42, { route, answer: { task: 'guarded4', atMs: 42_000 } });
-  t.same(brokenBy(restart, successor, lost(47)), []);
-  t.same(brokenBy(restart, successor, use, lost(47)), [2], 'the path is in use');
-  t.same(brokenBy(successor, lost(41)), [2], 'without a restart');
-});
-
 test('1: a connection breaks only with an end, by a rule, or beyond a grace time', async (t) => {
   const broken = long('broken', 20);
   t.same(brokenBy(broken), [1], 'without a fault');

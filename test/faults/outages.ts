@@ -51,10 +51,6 @@ export function isPlanned({ cause }: Outage): boolean {
   return cause === 'reboot' || cause === 'restart' || cause === 'upgrade';
 }
 
-export function restartsAgent({ cause }: Outage): boolean {
-  return cause !== 'partition' && cause !== 'cut-uplink' && cause !== 'sigstop';
-}
-
 /** Checks whether a node returns without its tasks, connections and sticky clients. */
 export function resetsNode(cause: Outage['cause']): boolean {
   return GRACE_MS[cause] === 0;

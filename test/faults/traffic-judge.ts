@@ -10,14 +10,7 @@ import {
 } from './bounds.ts';
 import { isBoundToTask, isDirect, ONSET_MS, type Path, pathOf } from './exchange-path.ts';
 import { type Exchange, eventsOf } from './history.ts';
-import {
-  isPlanned,
-  lacksOnlyAgent,
-  lossOf,
-  resetsNode,
-  restartsAgent,
-  silencesNode,
-} from './outages.ts';
+import { isPlanned, lacksOnlyAgent, lossOf, resetsNode, silencesNode } from './outages.ts';
 import { SMALL_BACKLOG } from './plan.ts';
 import {
   coveredMs,
@@ -346,38 +339,14 @@ function apparentMoves(timeline: Timeline, { route, outcome }: Exchange): Span[]
   ];
 }
 
-function isEncrypted(timeline: Timeline, exchange: Exchange, node: string): boolean {
-  return (
-    timeline.service(exchange.route.service)?.network === 'encrypted' ||
-    timeline.encrypts(timeline.entryOf(exchange), node, exchange.askedMs)
-  );
-}
-
-/** Checks whether a flow is the first use of an encrypted path since a restart at its far end. */
-function isFirstUseAfterRestart(timeline: Timeline, exchange: Exchange, node: string): boolean {
-  const { answer, askedMs } = exchange;
-  const entry = timeline.entryOf(exchange);
-  if (answer !== undefined || node === entry || !isEncrypted(timeline, exchange, node))
-    return false;
-  const restart = timeline
-    .outagesOf(node)
-    .findLast((one) => restartsAgent(one) && one.toMs <= askedMs);
-  const isUse = (one: Exchange) =>
-    one.answer !== undefined &&
-    isWithin(one.answer.atMs, { fromMs: restart!.toMs, toMs: askedMs - FLIGHT_MS }) &&
-    timeline.task(one.answer.task)?.node === node &&
-    timeline.entryOf(one) === entry &&
-    isEncrypted(timeline, one, node);
-  return restart !== undefined && !eventsOf(timeline.history, 'exchange').some(isUse);
-}
-
 /** Demands more than the guarantees, which cover no datagram: a loss needs an event on its path. */
 function mayLoseDatagram(timeline: Timeline, exchange: Exchange, path: Path): boolean {
   const { askedMs, client, route } = exchange;
   // Packets wait for a restarting agent. But the next agent cannot decrypt them, and a floating
   // address takes no queue along.
   const isFragile =
-    path.servers.some(({ node }) => isEncrypted(timeline, exchange, node)) ||
+    timeline.service(route.service)?.network === 'encrypted' ||
+    path.servers.some(({ node }) => timeline.encrypts(timeline.entryOf(exchange), node, askedMs)) ||
     route.entrance === 'floating';
   // A flow whose task has ended can go to any other task.
   const hasMoved = path.servers.some((task) => endOf(task).fromMs <= askedMs);
@@ -389,7 +358,7 @@ function mayLoseDatagram(timeline: Timeline, exchange: Exchange, path: Path): bo
     ...[...path.servers, timeline.task(client)!].map(endOf),
     ...apparentMoves(timeline, exchange),
   ];
-  const isInEvent = [
+  return [
     ...events.map((span) => prolong(span, REACTION_MS)),
     ...[
       ...path.closures,
@@ -397,7 +366,4 @@ function mayLoseDatagram(timeline: Timeline, exchange: Exchange, path: Path): bo
       ...heldSpans(timeline, exchange),
     ],
   ].some(({ fromMs, toMs }) => isWithin(askedMs, { fromMs: fromMs - FLIGHT_MS, toMs }));
-  return (
-    isInEvent || path.servers.some(({ node }) => isFirstUseAfterRestart(timeline, exchange, node))
-  );
 }

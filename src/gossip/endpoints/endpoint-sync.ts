@@ -283,6 +283,7 @@ export class EndpointSync {
     const applied = table.apply(delta, nowMs);
     if (applied.result === 'full') outbox.count('endpoint_table_full');
     if (applied.isUpdate && delta.atMs > 0) this.#noteLag(delta);
+    if (applied.isRestart) outbox.event({ kind: 'restarted', node: delta.node });
     if (applied.change !== undefined) outbox.event({ kind: 'endpoints', ...applied.change });
     if (applied.news) this.confirmation.applied(delta.node);
     return applied;

@@ -25,6 +25,8 @@ export interface TableApplied {
   readonly news: boolean;
   /** True if the received changes advanced an already stored endpoint record to a newer version. */
   readonly isUpdate: boolean;
+  /** True if the changes began a later generation of a stored record. */
+  readonly isRestart?: true;
   /** Absent if no endpoint changed or their node is not live. */
   readonly change?: EndpointChange;
 }
@@ -166,7 +168,8 @@ export class EndpointTable {
       ? changeOf(record, touched, delta.entries, wasPartial)
       : undefined;
     const isUpdate = result === 'applied' && known !== undefined;
-    return { result, news, isUpdate, ...(change && { change }) };
+    const isRestart = known !== undefined && delta.generation > known.generation;
+    return { result, news, isUpdate, ...(isRestart && { isRestart }), ...(change && { change }) };
   }
 
   /**

@@ -48,6 +48,8 @@ export interface ClusterGossipDeps
   /** Called when a peer's address may have changed. */
   readonly onMoved: () => void;
   readonly onMember?: (change: MemberChange, member: MemberView) => void;
+  /** Called when a peer's agent has started again. */
+  readonly onRestarted?: (nodeId: string) => void;
   /** Called when gossip declares a peer dead. */
   readonly onFailed: (nodeId: string) => void;
   /** Takes a peer's claim to belong to a recovered cluster. See {@link SIDE_KEY}. */
@@ -400,6 +402,9 @@ export class ClusterGossip {
         this.#cache.change(event);
         if (event.node !== this.#identity.nodeId) this.#handleOtherEntries(event);
         break;
+      case 'restarted':
+        this.#deps.onRestarted?.(event.node);
+        return;
       case 'conflict': {
         const { member, claimed } = event;
         log.error({ node: member.name, claimed }, 'two nodes have the same name');

@@ -106,6 +106,14 @@ export class Encryption {
     this.#perform(this.#channels.rerouted(nodeId));
   }
 
+  /**
+   * Sends a keepalive, if there is a session with a peer that has restarted. The peer answers an
+   * unknown session with a handshake, so an idle path does not lose its next packet.
+   */
+  restarted(nodeId: string): void {
+    if (this.#vteps.has(nodeId)) this.#perform([{ kind: 'keepalive', peerId: nodeId }]);
+  }
+
   receive(event: SecureEvent): void {
     const channels = this.#channels;
     switch (event.kind) {
