@@ -175,6 +175,10 @@ test('1: a silent task can delay the reset of a connection that a reboot has end
   const reset = long('broken', 21, 72, { ...enteringAt('host4'), ...far(19) });
   t.same(brokenBy(reboot, silence, reset), []);
   t.same(brokenBy(reboot, reset), [1], 'every task can answer the search');
+  const timeout = { ...reset, outcome: 'unanswered', atMs: 131_000 } as const;
+  const silences = [fault('sigkill', 'host2', 45, 73), fault('sigkill', 'host3', 110, 130)];
+  t.same(brokenBy(reboot, silences, timeout), [], 'each retransmission meets a silent task');
+  t.same(brokenBy(reboot, silences[0]!, timeout), [1]);
   const absence = fault('sigkill', 'host4', 19, 38);
   const late = { ...reset, outcome: 'late' } as const;
   t.same(brokenBy(absence, silence, late), [1], 'a node that knows the task needs no search');

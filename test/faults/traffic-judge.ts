@@ -54,7 +54,10 @@ function isAllowed(timeline: Timeline, exchange: Exchange, path: Path): boolean 
   const silencedMs = Math.min(orphanedMs, displacedMs(timeline, exchange));
   if (hasHung(timeline, exchange, path, silencedMs)) return false;
   if (outcome === 'late' || orphanedMs <= atMs) return true;
-  if (outcome === 'unanswered') return silencedMs <= atMs || hasSpentSyns(exchange, path);
+  if (outcome === 'unanswered')
+    return (
+      silencedMs <= atMs || hasSpentSyns(exchange, path) || hasSpentSearch(timeline, exchange, path)
+    );
   if (hasMissedReset(timeline, exchange, path)) return false;
   return outcome === 'broken'
     ? mayBreak(timeline, exchange, path) ||
@@ -74,6 +77,15 @@ function hasSpentSyns(exchange: Exchange, { outages }: Path): boolean {
   const early = { fromMs: askedMs + FLIGHT_MS, toMs: askedMs + EARLY_SYNS_MS };
   if (isOpen || uncovered(early, outages).length > 0) return false;
   return [{ fromMs: 0, toMs: FLIGHT_MS }, ...LAST_SYNS].every(isLost);
+}
+
+/** Checks whether the last retransmission, in the second half of the wait, may have met a stuck search. */
+function hasSpentSearch(timeline: Timeline, exchange: Exchange, path: Path): boolean {
+  const last = { fromMs: (exchange.askedMs + exchange.atMs) / 2, toMs: exchange.atMs };
+  return (
+    isBoundToTask(exchange) &&
+    stuckSearches(timeline, exchange, path).some((span) => overlap(span, last))
+  );
 }
 
 /** Returns the time from which a connection may fail in any way, because nobody owes it a reset. */
