@@ -51,8 +51,10 @@ test('HTTP routes are counted and checked, and a canary is judged by its respons
 
   await t.test('the doctor finds routes without a proxy, and a proxy without a task', async (t) => {
     const routes = `shop.test:${SITE_PORT},wrong.test:81`;
-    // A node avoids a task that stalls, which would change the canary's share.
-    await createSite(manager, 'shop', '--http', routes, '--outlier-detection', 'off');
+    // A node avoids a task that stalls, and the tasks of a node that stalls. Either would change the
+    // canary's share, unless the canary runs beside the old task.
+    const alike = ['--outlier-detection', 'off', '--constraint', 'node.role==worker'];
+    await createSite(manager, 'shop', '--http', routes, ...alike);
     t.match(await doctor(), /no proxy serves the HTTP routes of shop, so run "weft http enable"/);
     const nowhere = ['--detach', '--constraint', 'node.hostname==none'];
     await manager.weft('http', 'enable', '--runtime', 'process', '--no-acme', ...nowhere);
