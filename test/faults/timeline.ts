@@ -75,7 +75,7 @@ export class Timeline {
     this.outages = findOutages(history, this.plan);
     this.tasks = this.#findTasks().map((task, _, all) => ({
       ...task,
-      stoppedBy: this.operations.find((event) => mustStop(event, task, all)),
+      stoppedBy: this.operations.find((event) => mustStop(event, task, all, this.outages)),
     }));
     this.removalMs =
       eventsOf(history, 'phase').find(({ phase }) => phase === 'removal')?.atMs ?? NEVER;
@@ -243,11 +243,19 @@ function dutyOf({ readyMs, endedMs, lostMs, stoppedBy }: TaskLife): Span {
 }
 
 /** Checks whether a task has ended during an operation that calls for its end. */
-function mustStop(event: OperationEvent, task: TaskLife, all: readonly TaskLife[]): boolean {
+function mustStop(
+  event: OperationEvent,
+  task: TaskLife,
+  all: readonly TaskLife[],
+  outages: readonly Outage[],
+): boolean {
   const { operation, beganMs } = event;
   if (!isWithin(task.endedMs, spanOf(event))) return false;
-  // A task that was assigned just before an operation can still start.
-  const startsEarly = (one: TaskLife) => one.startedMs < beganMs + REACTION_MS;
+  // A task that was assigned just before an operation can still start, or wait for an outage's end.
+  const onset = { fromMs: beganMs, toMs: beganMs + REACTION_MS };
+  const waits = outages.filter((one) => silencesNode(one) && overlap(one, onset));
+  const dueMs = Math.max(beganMs, ...waits.map(({ toMs }) => toMs)) + REACTION_MS;
+  const startsEarly = (one: TaskLife) => one.startedMs < dueMs;
   if (drains(operation, task.node)) return startsEarly(task);
   if (!('service' in operation) || operation.service !== task.service) return false;
   const own = all.filter((one) => one.service === task.service);
