@@ -685,6 +685,7 @@ test('5: no short fault stops a healthy task', async (t) => {
   t.same(brokenBy(update, startedAt(31)), [5]);
   t.same(brokenBy(update, crashed, startedAt(36)), [5]);
   t.same(brokenBy(update, crashed, fault('lost-leader', 'host1', 30, 35), startedAt(36)), []);
+  t.same(brokenBy(update, crashed, fault('sigkill', 'host4', 30, 35), startedAt(36)), [5]);
   t.same(brokenBy(stopped, operation(UPDATE, 30, 50)), []);
   t.same(brokenBy(stopped, { kind: 'phase', atMs: 39_000, phase: 'removal' }), []);
 });

@@ -73,10 +73,12 @@ export class Timeline {
     this.plan = eventsOf(history, 'plan')[0]!.plan;
     this.operations = eventsOf(history, 'operation');
     this.outages = findOutages(history, this.plan);
-    this.tasks = this.#findTasks().map((task, _, all) => ({
-      ...task,
-      stoppedBy: this.operations.find((event) => mustStop(event, task, all, this.outages)),
-    }));
+    const managers = this.plan.nodes.filter(({ isManager }) => isManager).map(({ name }) => name);
+    this.tasks = this.#findTasks().map((task, _, all) => {
+      const outages = [task.node, ...managers].flatMap((node) => this.outagesOf(node));
+      const stoppedBy = this.operations.find((event) => mustStop(event, task, all, outages));
+      return { ...task, stoppedBy };
+    });
     this.removalMs =
       eventsOf(history, 'phase').find(({ phase }) => phase === 'removal')?.atMs ?? NEVER;
     this.tenures = findTenures(history);
@@ -242,7 +244,11 @@ function dutyOf({ readyMs, endedMs, lostMs, stoppedBy }: TaskLife): Span {
   return { fromMs: readyMs, toMs: Math.min(lostMs, drainedMs) };
 }
 
-/** Checks whether a task has ended during an operation that calls for its end. */
+/**
+ * Checks whether a task has ended during an operation that calls for its end.
+ *
+ * @param outages - Outages that can delay the task's start.
+ */
 function mustStop(
   event: OperationEvent,
   task: TaskLife,
@@ -253,7 +259,7 @@ function mustStop(
   if (!isWithin(task.endedMs, spanOf(event))) return false;
   // A task that was assigned just before an operation can still start, or wait for an outage's end.
   const onset = { fromMs: beganMs, toMs: beganMs + REACTION_MS };
-  const waits = outages.filter((one) => silencesNode(one) && overlap(one, onset));
+  const waits = outages.filter((one) => overlap(one, onset));
   const dueMs = Math.max(beganMs, ...waits.map(({ toMs }) => toMs)) + REACTION_MS;
   const startsEarly = (one: TaskLife) => one.startedMs < dueMs;
   if (drains(operation, task.node)) return startsEarly(task);
