@@ -9,7 +9,7 @@ const SYN_ACK_TIMEOUTS_MS = [1, 2, 4, 8, 16, 32].map((s) => s * 1_000);
 const TIMEOUTS_MS = Array.from({ length: 16 }, (_, count) => Math.min(120_000, 200 * 2 ** count));
 /** Duration of TIME_WAIT, and of an orphan's FIN_WAIT2. */
 const LINGER_MS = 60_000;
-/** Minimum interval between answers to invalid segments (`tcp_invalid_ratelimit`). */
+/** Minimum interval between answers to invalid segments without data (`tcp_invalid_ratelimit`). */
 const CHALLENGE_MS = 500;
 const WINDOW = 65_535;
 
@@ -109,8 +109,10 @@ export class TcpSocket extends EventEmitter {
       else if (ahead > 0 && ahead < WINDOW) this.#challenge();
     } else if (flags & SYN && this.state === 'syn-received' && ahead === -1) {
       this.#emit(this.#unacked[0]!);
-    } else if (flags & SYN || ahead >= WINDOW || (ahead < 0 && lengthOf(segment) === 0)) {
-      this.#challenge();
+    } else if (flags & SYN) this.#challenge();
+    else if (ahead >= WINDOW || ahead + lengthOf(segment) < 0) {
+      if (lengthOf(segment) === 0) this.#challenge();
+      else this.#acknowledge();
     } else if (this.#takeAck(segment)) this.#takeData(segment, ahead);
   }
 
