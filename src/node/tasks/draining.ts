@@ -5,7 +5,7 @@ import { type EndpointIndex, isReachable } from '../gossip/endpoint-index.ts';
 /** Time for which the last active task awaits a replacement, which may be slow or never start. */
 const SUCCESSOR_TIMEOUT_MS = 15_000;
 
-export interface LeavingTask {
+export interface ServiceTask {
   readonly id: string;
   readonly serviceId: string;
 }
@@ -33,20 +33,20 @@ export interface DrainingDeps {
  */
 export class Draining {
   readonly #deps: DrainingDeps;
-  /** Drains that wait for a change of the endpoints. BOUNDED by the tasks of this node. */
+  /** Waits for a change of the endpoints. BOUNDED by the tasks of this node. */
   readonly #waiting = new Set<() => void>();
 
   constructor(deps: DrainingDeps) {
     this.#deps = deps;
   }
 
-  /** Wakes the drains that wait for a replacement task. Called when the endpoint index changes. */
+  /** Wakes the waits for other tasks. Called when the endpoint index changes. */
   viewChanged(): void {
     for (const wake of [...this.#waiting]) wake();
   }
 
   /** Resolves when no node sends new flows. Earlier packets may still be in flight. */
-  async drain(task: LeavingTask): Promise<void> {
+  async drain(task: ServiceTask): Promise<void> {
     const { announce, settled, log } = this.#deps;
     if (this.#others(task).some(({ state }) => state === 'warm')) {
       announce(task.id, 'draining', true);
@@ -63,27 +63,42 @@ export class Draining {
     }
   }
 
-  async #waitForSuccessor(task: LeavingTask): Promise<void> {
+  /**
+   * Waits until all nodes know a new task, so that the drains of its service wait for it. A silent
+   * node must not delay a task that is the only one left to serve.
+   */
+  async introduce(task: ServiceTask): Promise<void> {
+    const confirmed = new AbortController();
+    await Promise.race([
+      this.#deps.settled([]).finally(() => confirmed.abort()),
+      this.#waitWhile(task, confirmed.signal, (states) => states.some((one) => one !== 'warm')),
+    ]);
+  }
+
+  async #waitForSuccessor(task: ServiceTask): Promise<void> {
     const timeout = AbortSignal.any([this.#deps.signal, AbortSignal.timeout(SUCCESSOR_TIMEOUT_MS)]);
-    while (!timeout.aborted) {
-      // Register before reading the index, so that no change is missed.
+    await this.#waitWhile(task, timeout, (all) => all.includes('warm') && !all.includes('active'));
+  }
+
+  /** Waits while the states of the service's other tasks meet a condition. */
+  async #waitWhile(
+    task: ServiceTask,
+    signal: AbortSignal,
+    holds: (states: readonly EndpointState[]) => boolean,
+  ): Promise<void> {
+    while (!signal.aborted && holds(this.#others(task).map(({ state }) => state))) {
       const { promise: changed, resolve } = Promise.withResolvers<void>();
       const wake = (): void => resolve();
       this.#waiting.add(wake);
-      timeout.addEventListener('abort', wake, { once: true });
-      const others = this.#others(task);
-      const isWaitedFor =
-        others.some(({ state }) => state === 'warm') &&
-        others.every(({ state }) => state !== 'active');
-      if (isWaitedFor) await changed;
+      signal.addEventListener('abort', wake, { once: true });
+      await changed;
       this.#waiting.delete(wake);
-      timeout.removeEventListener('abort', wake);
-      if (!isWaitedFor) return;
+      signal.removeEventListener('abort', wake);
     }
   }
 
   /** Returns the other tasks of the same service that could replace a leaving task. */
-  #others({ id, serviceId }: LeavingTask): { state: EndpointState; node: string }[] {
+  #others({ id, serviceId }: ServiceTask): { state: EndpointState; node: string }[] {
     return [...this.#deps.view.ofService(serviceId)].flatMap(({ by, record }) => {
       const mayTakeOver = isReachable(by) && !by.isSuspect && hasWeight(record);
       const isOther = record.taskId !== id && mayTakeOver;

@@ -98,11 +98,10 @@ export class TaskFlows {
    * @returns undefined if the other tasks serve no port, and no feature delays the task
    */
   untilListening(task: TaskAssignment, directory: string): Promise<unknown> | undefined {
-    const { view, settled, delayStart } = this.#deps;
+    const { view, delayStart } = this.#deps;
     const isAlone = expectedPorts(view, task, this.#publishedTargets(task)).size === 0;
     if (isAlone) return delayStart(task);
-    // The node of the old task must know this task before that task drains.
-    return Promise.all([this.#follow(task, directory).ready, settled([])]);
+    return Promise.all([this.#follow(task, directory).ready, this.#draining.introduce(task)]);
   }
 
   /**

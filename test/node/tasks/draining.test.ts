@@ -1,4 +1,5 @@
 // Tests of draining tasks on nodes that receive each other's announcements in any order.
+import { setImmediate } from 'node:timers/promises';
 import fc from 'fast-check';
 import { test } from 'tap';
 import { SILENT_LOG } from '../../../src/core/capabilities.ts';
@@ -159,4 +160,30 @@ test("while several tasks drain at once, every node's load balancer keeps a usab
     { numRuns: 300 },
   );
   t.pass('holds for all generated delivery orders');
+});
+
+test('a new task waits for the confirmation only while an unsuspected node serves', async (t) => {
+  for (const event of ['confirmation', 'suspicion']) {
+    const world = new World(['old', 'new'], fc.schedulerFor([]));
+    world.announce('old', 'active', false, true);
+    world.announce('new', 'warm', false, true);
+    const view = world.views.get('new')!;
+    const confirmed = Promise.withResolvers<string[]>();
+    const draining = new Draining({
+      log: SILENT_LOG,
+      view,
+      announce() {},
+      settled: () => confirmed.promise,
+      signal: new AbortController().signal,
+    });
+    const introduced = draining.introduce({ id: 'new', serviceId: 'web' }).then(() => 'runs');
+    draining.viewChanged();
+    t.equal(await Promise.race([introduced, setImmediate('waits')]), 'waits');
+    if (event === 'confirmation') confirmed.resolve([]);
+    else {
+      view.suspect('old', true);
+      draining.viewChanged();
+    }
+    t.equal(await Promise.race([introduced, setImmediate('waits')]), 'runs', `after the ${event}`);
+  }
 });

@@ -1,6 +1,6 @@
 import type { Scope } from '../../../core/scope.ts';
 import type { AssignmentCache } from '../../../node/files/assignment-cache.ts';
-import type { LeavingTask } from '../../../node/tasks/draining.ts';
+import type { ServiceTask } from '../../../node/tasks/draining.ts';
 import { PROXY_DELAY_MS, proxyDelayBoundMs } from '../../../protocol/options/service-policies.ts';
 import type { DirectClients } from './direct-clients.ts';
 
@@ -24,7 +24,7 @@ export interface ProxyDelayDeps {
  *
  * @returns false if the service needs no delay
  */
-export async function awaitProxies(deps: ProxyDelayDeps, task: LeavingTask): Promise<boolean> {
+export async function awaitProxies(deps: ProxyDelayDeps, task: ServiceTask): Promise<boolean> {
   const { scope, clients } = deps;
   const startMs = scope.clock.nowMs();
   let delayMs = delayMsOf(deps, task);
@@ -42,7 +42,7 @@ export async function awaitProxies(deps: ProxyDelayDeps, task: LeavingTask): Pro
   return true;
 }
 
-function delayMsOf({ known, clients }: ProxyDelayDeps, { serviceId }: LeavingTask): number {
+function delayMsOf({ known, clients }: ProxyDelayDeps, { serviceId }: ServiceTask): number {
   const service = known.service(serviceId);
   if (service === undefined) return 0;
   return service.balancing?.proxyDelayMs ?? (clients.has(serviceId) ? PROXY_DELAY_MS : 0);
