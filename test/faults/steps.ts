@@ -31,6 +31,8 @@ async function runWorkload(bed: Bed): Promise<void> {
     await takeStep(bed, workload, step);
     await delay(step.calmMs);
   }
+  // The last step can end before a rebooted node has reported the end of its tasks.
+  await workload.settle();
   workload.enter('steady');
   await takeCensus(bed);
   workload.enter('removal');
