@@ -17,6 +17,16 @@ interface Result {
   readonly cpuMs: number;
 }
 
+/** A simulation has much garbage, and much code that runs too seldom for V8's optimizer. */
+const V8_FLAGS = [
+  '--min-semi-space-size=64',
+  '--max-semi-space-size=64',
+  '--initial-old-space-size=1024',
+  '--single-threaded-gc',
+  '--no-flush-bytecode',
+  '--sparkplug-plus',
+];
+
 const flags = readFlags({
   seeds: { type: 'string', default: DEFAULT_SEEDS },
   seconds: { type: 'string', default: '600' },
@@ -54,7 +64,9 @@ async function runSeed(seed: number): Promise<Result> {
 async function runInProcesses(seeds: number[], jobs: number): Promise<void> {
   const results: Result[] = [];
   const work = async () => {
-    const child = fork(import.meta.filename, process.argv.slice(2));
+    const child = fork(import.meta.filename, process.argv.slice(2), {
+      execArgv: [...process.execArgv, ...V8_FLAGS],
+    });
     child.once('exit', (status) => status === 0 || process.exit(1));
     for (let seed = seeds.shift(); seed !== undefined; seed = seeds.shift()) {
       child.send(seed);
