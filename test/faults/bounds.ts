@@ -8,10 +8,9 @@ export const REACTION_MS = 5_000;
 export const ANNOUNCED_RESTART_MS = 60_000;
 export const SILENT_AGENT_MS = 30_000;
 export const SILENT_HOST_MS = 5_000;
-/** Time of the latest SYN before the last three. */
-export const EARLY_SYNS_MS = 11_000;
-/** Times of Linux's last three SYNs after the first one. They are later since Linux 6.5. */
-export const LAST_SYNS = [
+/** Times of a connection's SYNs. Before Linux 6.5, there are fewer, and the last three are earlier. */
+export const SYNS = [
+  ...[0, 1, 2, 3, 4, 5, 7, 11].map((s) => ({ fromMs: s * 1_000, toMs: s * 1_000 + 500 })),
   { fromMs: 15_000, toMs: 20_000 },
   { fromMs: 31_000, toMs: 37_000 },
   { fromMs: 63_000, toMs: 70_000 },

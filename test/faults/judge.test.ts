@@ -330,6 +330,7 @@ test('1: a new connection times out only if outages meet all of its SYNs', async
     [],
     'no SYN was due between',
   );
+  t.same(brokenBy(pause(9, 17.1), pause(20, 33), second, third, lost), [], 'nor between these');
   t.same(brokenBy(first, pause(50, 60), third, lost), [1], 'one SYN had a free path');
   t.same(brokenBy(first, second, pause(85, 100), lost), [1], 'the last SYN had a free path');
   t.same(brokenBy(first, second, third, { ...lost, connectedMs: 45_000 }), [1]);

@@ -1,13 +1,6 @@
 // Decides whether docs/reference/guarantees.md allows the failure or the delay of a connection,
 // request or datagram. Each exception here has its sentence there.
-import {
-  ANSWER_MS,
-  DRAIN_MS,
-  EARLY_SYNS_MS,
-  HANDSHAKE_MS,
-  LAST_SYNS,
-  REACTION_MS,
-} from './bounds.ts';
+import { ANSWER_MS, DRAIN_MS, HANDSHAKE_MS, REACTION_MS, SYNS } from './bounds.ts';
 import { isBoundToTask, isDirect, ONSET_MS, type Path, pathOf } from './exchange-path.ts';
 import { type Exchange, eventsOf } from './history.ts';
 import { isPlanned, lacksOnlyAgent, lossOf, resetsNode, silencesNode } from './outages.ts';
@@ -66,7 +59,7 @@ function isAllowed(timeline: Timeline, exchange: Exchange, path: Path): boolean 
     : mayRefuse(timeline, exchange, path);
 }
 
-/** Checks whether outages have covered the early SYNs of a new connection, and met each later one. */
+/** Checks whether outages have met each SYN of a new connection. */
 function hasSpentSyns(exchange: Exchange, { outages }: Path): boolean {
   const { askedMs, atMs, route, connectedMs } = exchange;
   // The client of a route cannot see the proxy's handshake.
@@ -74,9 +67,7 @@ function hasSpentSyns(exchange: Exchange, { outages }: Path): boolean {
   const isLost = ({ fromMs, toMs }: Span) =>
     askedMs + toMs <= atMs &&
     outages.some((one) => overlap(one, { fromMs: askedMs + fromMs, toMs: askedMs + toMs }));
-  const early = { fromMs: askedMs + FLIGHT_MS, toMs: askedMs + EARLY_SYNS_MS };
-  if (isOpen || uncovered(early, outages).length > 0) return false;
-  return [{ fromMs: 0, toMs: FLIGHT_MS }, ...LAST_SYNS].every(isLost);
+  return !isOpen && SYNS.every(isLost);
 }
 
 /** Checks whether the last retransmission, in the second half of the wait, may have met a stuck search. */
