@@ -10,7 +10,7 @@ export interface SlotProgress {
   /** Task slot number, or node ID for a global service. */
   readonly name: string;
   readonly state: string;
-  /** Error of the slot's latest failed or blocked task. Empty if there is none. */
+  /** Error of the slot's task, or else of the attempt before it. Empty if there is none. */
   readonly error: string;
   /** True if the slot's task has the service's current spec. */
   readonly isUpToDate: boolean;
@@ -108,7 +108,7 @@ function slotProgress(
   return {
     name,
     state,
-    error: current?.Status?.Err || ofThisSpec.find((task) => task.Status?.Err)?.Status?.Err || '',
+    error: current?.Status?.Err || ofThisSpec.find((task) => task !== current)?.Status?.Err || '',
     isUpToDate: isCurrent,
     isDone: isCurrent && (isRunning || state === 'complete'),
     isLost: isCurrent && FAILED_STATES.has(state),
