@@ -202,7 +202,7 @@ export class Dispatcher {
 
   /** Shortens the timeout of a node that gossip reports as failed to one missed heartbeat. */
   nodeSuspected(nodeId: string): void {
-    this.#monitor.liveness.suspect(nodeId);
+    this.#monitor.liveness.suspect(nodeId, this.#context.clock.nowMs());
     this.#monitor.check();
   }
 

@@ -130,7 +130,8 @@ export class NodeLiveness {
   /** Records the result of a probe that {@link NodeLiveness.check} has requested. */
   recordProbe(nodeId: string, hasAnswered: boolean, nowMs: number): void {
     const node = this.#nodes.get(nodeId);
-    if (node?.isProbing !== true) return; // The agent has reported meanwhile.
+    // A failure is outdated if the agent has reported, or a later probe has ended.
+    if (node === undefined || !(node.isProbing || hasAnswered)) return;
     node.isProbing = false;
     node.isHostSilent = !hasAnswered;
     if (hasAnswered) node.hostFromMs = Math.max(nowMs, node.probedMs + PROBE_INTERVAL_MS);
@@ -153,10 +154,17 @@ export class NodeLiveness {
     if (this.#outageMs !== undefined) this.#outageMs = shifted(this.#outageMs);
   }
 
-  /** Shortens the timeout of a node that gossip reports as failed, until its next heartbeat. */
-  suspect(nodeId: string): void {
+  /**
+   * Shortens the timeout of a node that gossip reports as failed, until its next heartbeat. The host
+   * may be back since the last probe, so a new one gets {@link SUSPECT_EPSILON_MS} for its answer.
+   */
+  suspect(nodeId: string, nowMs: number): void {
     const node = this.#nodes.get(nodeId);
-    if (node !== undefined) node.isSuspected = true;
+    if (node === undefined) return;
+    node.isSuspected = true;
+    node.isProbing = false;
+    node.probedMs = Number.NEGATIVE_INFINITY;
+    node.hostFromMs = Math.max(node.hostFromMs, nowMs - this.#times().heartbeatMs);
   }
 
   forget(nodeId: string): void {

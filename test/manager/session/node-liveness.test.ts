@@ -103,7 +103,7 @@ class World {
       }
     } else if (this.hasGossip && !host.hasGossipFailed && nowMs >= host.silentMs + GOSSIP_MS) {
       host.hasGossipFailed = true;
-      liveness.suspect(host.id);
+      liveness.suspect(host.id, nowMs);
       this.#check();
     }
     if (host.probeEndMs === undefined || (!host.isHostUp && nowMs < host.probeEndMs)) return;
@@ -225,6 +225,23 @@ for (const [name, fault, expected] of ROWS) {
     }
   });
 }
+
+test('a host that is back when gossip gives it up keeps its tasks', async (t) => {
+  for (const order of ['answer first', 'failure first']) {
+    const liveness = new NodeLiveness(() => DEFAULTS);
+    liveness.recordSession('n1', 0);
+    liveness.check(5_000);
+    liveness.recordProbe('n1', false, 6_200);
+    liveness.check(7_000);
+    liveness.suspect('n1', 8_100);
+    t.same(liveness.check(8_100).probes, ['n1'], 'a new probe overtakes the running one');
+    if (order === 'answer first') liveness.recordProbe('n1', true, 8_150);
+    liveness.recordProbe('n1', false, 8_200);
+    if (order === 'failure first') liveness.recordProbe('n1', true, 8_400);
+    liveness.check(8_900);
+    t.equal(liveness.verdictOf('n1'), 'silence', order);
+  }
+});
 
 test('the grace times are settings, and 0 leaves only the heartbeat timeout', async (t) => {
   const world = new World(5, { restartGraceMs: 90_000, silenceGraceMs: 0 });

@@ -73,6 +73,19 @@ test('a leader that reaches no worker replaces no task', (t) =>
     await keepsTasks(t, bed, tasks);
   }));
 
+test('a cut of almost 5 s costs no task, at any phase of gossip and heartbeats', (t) =>
+  withTasks(async (bed, tasks) => {
+    for (let round = 0; round < 60; round++) {
+      const worker = bed.nodes[1 + (round % 2)]!;
+      worker.setCut(true);
+      await bed.world.sleep(4_900);
+      worker.setCut(false);
+      await bed.world.sleep(bed.world.between(10_000, 15_000));
+    }
+    t.match(bed.logOf(bed.manager), '"change":"failed"', 'gossip has given a host up');
+    await keepsTasks(t, bed, tasks);
+  }));
+
 test('a frozen agent keeps its tasks for the grace, and stops them later', (t) =>
   withTasks(async (bed, tasks) => {
     const [{ weft }, worker] = [bed.manager.agent, bed.node('host2')];
