@@ -191,6 +191,9 @@ test('1: a client may wait in vain for a lost answer that a FIN has overtaken', 
   t.same(brokenBy(loss, crash(23), waiting), []);
   t.same(brokenBy(loss, crash(15), waiting), [1], 'the FIN is lost too, so the client sends again');
   t.same(brokenBy(loss, crash(30), waiting), [1], 'the task has repeated its answer');
+  const [soon, late] = [fault('sigkill', 'host4', 24, 27), fault('sigkill', 'host4', 28, 29)];
+  t.same(brokenBy(loss, soon, crash(35), waiting), [], 'another outage has taken that copy');
+  t.same(brokenBy(loss, late, crash(35), waiting), [1], 'it came too late for that');
 });
 
 test('1: a connection breaks only with an end, by a rule, or beyond a grace time', async (t) => {

@@ -104,10 +104,20 @@ function firstOrphanedMs(exchange: Exchange, path: Path): number {
       (outage) =>
         outage.cause === 'lost-replies' &&
         isWithin(exchange.askedMs, outage) &&
-        isWithin(endedMs, { fromMs: outage.toMs, toMs: 2 * outage.toMs - exchange.askedMs }),
+        isWithin(endedMs, { fromMs: outage.toMs, toMs: repeatedMs(path, exchange.askedMs) }),
     );
   const ended = path.servers.filter(isDirect(exchange) ? isHidden : overtakesAnswer);
   return Math.min(...inFlight.map(({ lostMs }) => lostMs), ...ended.map(({ endedMs }) => endedMs));
+}
+
+/** Returns the time by which TCP repeats a segment on a free path. Each outage can swallow a copy. */
+function repeatedMs({ outages }: Path, sentMs: number): number {
+  return outages
+    .toSorted((a, b) => a.fromMs - b.fromMs)
+    .reduce(
+      (byMs, { fromMs, toMs }) => (fromMs <= byMs ? Math.max(byMs, 2 * toMs - sentMs) : byMs),
+      sentMs,
+    );
 }
 
 /**
