@@ -13,7 +13,8 @@ export function guessOf(
     const untilMs = nowMs() + new Date(until as string).getTime() - epochMs;
     return { kind: 'ejection', node, task: `${taskId}`, untilMs };
   }
-  if (change !== 'suspected') return undefined;
+  // A node that takes over another's verdict has logged no suspicion.
+  if (change !== 'suspected' && change !== 'failed') return undefined;
   const peer = peers.find((host) => host.address === address)?.name ?? `${address}`;
   return { kind: 'suspicion', node, peer };
 }

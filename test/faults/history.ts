@@ -167,7 +167,7 @@ export type Event =
           readonly address: string;
           readonly isHeld: boolean;
         }
-      // The gossip of a node has begun to suspect a peer.
+      // The gossip of a node has begun to suspect a peer, or has given it up.
       | { readonly kind: 'suspicion'; readonly node: string; readonly peer: string }
       // A node avoids a task, at most until `untilMs`.
       | {
