@@ -194,6 +194,8 @@ test('1: a client may wait in vain for a lost answer that a FIN has overtaken', 
   const [soon, late] = [fault('sigkill', 'host4', 24, 27), fault('sigkill', 'host4', 28, 29)];
   t.same(brokenBy(loss, soon, crash(35), waiting), [], 'another outage has taken that copy');
   t.same(brokenBy(loss, late, crash(35), waiting), [1], 'it came too late for that');
+  const again = fault('lost-replies', 'outside', 22, 26);
+  t.same(brokenBy(loss, again, crash(23), waiting), [1], 'a second loss takes the FIN');
 });
 
 test('1: a connection breaks only with an end, by a rule, or beyond a grace time', async (t) => {

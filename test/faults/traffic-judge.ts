@@ -97,15 +97,14 @@ function firstOrphanedMs(exchange: Exchange, path: Path): number {
         // The retransmission after the outage comes too late.
         endedMs <= 2 * outage.toMs - Math.min(outage.toMs, exchange.askedMs) + REACTION_MS,
     );
+  const isReplyLost = (atMs: number) =>
+    path.outages.some((outage) => outage.cause === 'lost-replies' && isWithin(atMs, outage));
   // The FIN of a task acknowledges the message whose answer was lost, and stands for the reset.
   const overtakesAnswer = ({ endedMs }: TaskLife) =>
     isBoundToTask(exchange) &&
-    path.outages.some(
-      (outage) =>
-        outage.cause === 'lost-replies' &&
-        isWithin(exchange.askedMs, outage) &&
-        isWithin(endedMs, { fromMs: outage.toMs, toMs: repeatedMs(path, exchange.askedMs) }),
-    );
+    isReplyLost(exchange.askedMs) &&
+    !isReplyLost(endedMs) &&
+    isWithin(endedMs, { fromMs: exchange.askedMs, toMs: repeatedMs(path, exchange.askedMs) });
   const ended = path.servers.filter(isDirect(exchange) ? isHidden : overtakesAnswer);
   return Math.min(...inFlight.map(({ lostMs }) => lostMs), ...ended.map(({ endedMs }) => endedMs));
 }
