@@ -164,6 +164,7 @@ export class NodeLiveness {
     node.isSuspected = true;
     node.isProbing = false;
     node.probedMs = Number.NEGATIVE_INFINITY;
+    // The timeout is now one heartbeat interval plus that margin, so only the margin is left.
     node.hostFromMs = Math.max(node.hostFromMs, nowMs - this.#times().heartbeatMs);
   }
 
