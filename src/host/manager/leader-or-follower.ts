@@ -1,3 +1,4 @@
+import { setImmediate } from 'node:timers/promises';
 import type { Log } from '../../core/capabilities.ts';
 import type { RoundTripOf } from '../../core/distance.ts';
 import { hostRoutes } from '../../io/host-facts.ts';
@@ -118,6 +119,7 @@ export class LeaderOrFollower {
         clock: SYSTEM_CLOCK,
         random: SYSTEM_RANDOM,
         schedule: systemSchedule,
+        yieldTurn: () => setImmediate(),
         probeHost: (host, port) => probeHost(options.reach?.(host) ?? host, port),
         gossip: options.gossip,
         certificates,

@@ -23,6 +23,8 @@ export interface HostFacilities {
   readonly taskLogs?: TaskLogs;
   /** Lists the holders of the floating addresses, as this host's gossip reports them. */
   readonly addressHolders?: () => readonly AddressHolder[];
+  /** Lets waiting I/O and timers run. A long listing calls it between its slices. */
+  readonly yieldTurn?: () => Promise<void>;
 }
 
 export interface ApiContext extends ManagerContext, HostFacilities {

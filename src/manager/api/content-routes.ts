@@ -10,12 +10,12 @@ import { parseDockerBody } from '../../protocol/http/request-body.ts';
 import { createContent, deleteContent, updateContent } from '../objects/contents.ts';
 import { CONTENT_SCHEMAS, CONTENT_TABLES } from '../spec/content-spec.ts';
 import { checkReservedLabels } from '../spec/reserved-labels.ts';
-import type { ClusterState } from '../state/cluster-state.ts';
 import { findContent } from '../state/lookup.ts';
 import { recordKey } from '../state/record-keys.ts';
 import type { ContentRecord } from '../state/records.ts';
 import type { ApiContext } from './api-context.ts';
 import { objectHeader } from './docker-objects.ts';
+import { listResponse, type ObjectSource } from './listings.ts';
 import { checkVersion } from './request-query.ts';
 
 const FILTERS = ['id', 'label', 'name', 'names'];
@@ -30,10 +30,8 @@ export function contentRoutes(app: Hono, context: ApiContext, kind: ContentKind)
 
   app.get(`/${table}`, (c) => {
     const filters = parseFilters(c.req.query('filters'), FILTERS);
-    return c.json(
-      selectContents(state.all(table), filters).map((content) =>
-        contentObject(state, kind, content),
-      ),
+    return listResponse(c, context, selectContents(state.all(table), filters), (source, content) =>
+      JSON.stringify(contentObject(source, kind, content)),
     );
   });
 
@@ -85,7 +83,7 @@ function selectContents(contents: Iterable<ContentRecord>, filters: Filters): Co
 }
 
 /** Builds Docker's `Secret` or `Config` object. Omits the data of a secret. */
-function contentObject(state: ClusterState, kind: ContentKind, content: ContentRecord): Content {
+function contentObject(state: ObjectSource, kind: ContentKind, content: ContentRecord): Content {
   const { Name, Labels, Data, Templating } = content.spec;
   return {
     ...objectHeader(state, CONTENT_TABLES[kind], content),

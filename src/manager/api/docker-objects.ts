@@ -24,7 +24,7 @@ import { poolUsage } from '../objects/addresses.ts';
 import { managerAddress, managerStatusOf, reachabilityOf } from '../objects/managers.ts';
 import { absenceOf } from '../objects/node-absence.ts';
 import { isUnreachable } from '../objects/node-reach.ts';
-import { commonOffsetMs, conditionsOf, hasSickEngine } from '../objects/sick-nodes.ts';
+import { conditionsOf, hasSickEngine } from '../objects/sick-nodes.ts';
 import { ipamConfigsOf } from '../spec/network-spec.ts';
 import type { ClusterState, StateView } from '../state/cluster-state.ts';
 import { taskName } from '../state/lookup.ts';
@@ -36,10 +36,11 @@ import type {
   ServiceRecord,
   TaskRecord,
 } from '../state/records.ts';
+import type { ObjectSource } from './listings.ts';
 
 /** Builds the fields that all swarm objects share. The version is the store revision. */
 export function objectHeader(
-  state: ClusterState,
+  state: ObjectSource,
   table: TableName,
   record: { readonly id: string; readonly createdAtMs: number; readonly updatedAtMs: number },
 ): ObjectHeader {
@@ -52,10 +53,10 @@ export function objectHeader(
 }
 
 export function nodeObject(
-  state: ClusterState,
+  state: ObjectSource,
   node: NodeRecord,
   leaderId: string | undefined,
-  commonMs: number = commonOffsetMs(state.all('nodes')),
+  commonMs: number,
 ): Node {
   const { description } = node;
   const absence = absenceOf(node);

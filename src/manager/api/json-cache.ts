@@ -1,5 +1,5 @@
 import type { ObjectHeader } from '../../protocol/docker/docker-api.ts';
-import type { ClusterState } from '../state/cluster-state.ts';
+import type { ObjectSource } from './listings.ts';
 
 /** JSON of one service or task. Valid while no network has changed since `networksAt`. */
 interface ObjectText {
@@ -14,33 +14,26 @@ interface ObjectText {
  * JSON must depend on nothing else, except on the value of `variantOf`.
  */
 export class JsonCache<R extends object> {
-  readonly #state: ClusterState;
-  readonly #objectOf: (state: ClusterState, record: R) => ObjectHeader;
-  readonly #variantOf: (state: ClusterState, record: R) => string | undefined;
+  readonly #objectOf: (state: ObjectSource, record: R) => ObjectHeader;
+  readonly #variantOf: (state: ObjectSource, record: R) => string | undefined;
   readonly #texts = new WeakMap<R, ObjectText>();
 
   /** @param variantOf - Returns the part of the object that comes from other records. */
   constructor(
-    state: ClusterState,
-    objectOf: (state: ClusterState, record: R) => ObjectHeader,
-    variantOf: (state: ClusterState, record: R) => string | undefined = () => undefined,
+    objectOf: (state: ObjectSource, record: R) => ObjectHeader,
+    variantOf: (state: ObjectSource, record: R) => string | undefined = () => undefined,
   ) {
     this.#variantOf = variantOf;
-    this.#state = state;
     this.#objectOf = objectOf;
   }
 
-  list(records: readonly R[]): string {
-    const networksAt = this.#state.changedAt('networks');
-    return `[${records.map((record) => this.#text(record, networksAt)).join()}]`;
-  }
-
-  #text(record: R, networksAt: number): string {
+  readonly textOf = (state: ObjectSource, record: R): string => {
     const known = this.#texts.get(record);
-    const variant = this.#variantOf(this.#state, record);
+    const networksAt = state.changedAt('networks');
+    const variant = this.#variantOf(state, record);
     if (known?.networksAt === networksAt && known.variant === variant) return known.json;
-    const json = JSON.stringify(this.#objectOf(this.#state, record));
+    const json = JSON.stringify(this.#objectOf(state, record));
     this.#texts.set(record, { networksAt, variant, json });
     return json;
-  }
+  };
 }

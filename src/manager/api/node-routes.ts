@@ -18,6 +18,7 @@ import { recordKey } from '../state/record-keys.ts';
 import type { NodeRecord } from '../state/records.ts';
 import type { ApiContext } from './api-context.ts';
 import { nodeObject } from './docker-objects.ts';
+import { listResponse } from './listings.ts';
 import { checkVersion, isFlagSet } from './request-query.ts';
 
 const nodeSpecSchema = z.strictObject(
@@ -46,12 +47,16 @@ export function nodeRoutes(app: Hono, context: ApiContext): void {
   app.get('/nodes', (c) => {
     const nodes = selectNodes(state.all('nodes'), c.req.query('filters'));
     const commonMs = commonOffsetMs(state.all('nodes'));
-    return c.json(nodes.map((node) => nodeObject(state, node, local.leaderId(), commonMs)));
+    const leaderId = local.leaderId();
+    return listResponse(c, context, nodes, (source, node) =>
+      JSON.stringify(nodeObject(source, node, leaderId, commonMs)),
+    );
   });
 
-  app.get('/nodes/:id', (c) =>
-    c.json(nodeObject(state, find(state, c.req.param('id')), local.leaderId())),
-  );
+  app.get('/nodes/:id', (c) => {
+    const node = find(state, c.req.param('id'));
+    return c.json(nodeObject(state, node, local.leaderId(), commonOffsetMs(state.all('nodes'))));
+  });
 
   app.delete('/nodes/:id', async (c) => {
     const force = isFlagSet(c.req.query('force'));

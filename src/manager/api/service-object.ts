@@ -21,20 +21,20 @@ import type { ClusterState } from '../state/cluster-state.ts';
 import type { ServiceRecord, TaskRecord, UpdateRecord } from '../state/records.ts';
 import { isLive } from '../state/task-states.ts';
 import { objectHeader, withPrefixes } from './docker-objects.ts';
+import type { ObjectSource } from './listings.ts';
 
 const NANOSECONDS_PER_S = 1e9;
 
 export interface ServiceView {
-  /** Counts of the discovered containers. If set, the object includes `ServiceStatus`. */
-  readonly withStatus?: ReadonlyMap<string, DiscoveredCount>;
+  readonly status?: ServiceStatus;
   /** True to fill the absent fields of the service spec with their defaults. */
   readonly withDefaults?: boolean;
 }
 
 export function serviceObject(
-  state: ClusterState,
+  state: ObjectSource,
   service: ServiceRecord,
-  { withStatus, withDefaults = false }: ServiceView = {},
+  { status, withDefaults = false }: ServiceView = {},
 ): Service {
   const { spec, previous, update, job } = service;
   return {
@@ -53,14 +53,12 @@ export function serviceObject(
             LastExecution: timestamp(job.startedAtMs),
           },
         }),
-    ...(withStatus === undefined
-      ? {}
-      : { ServiceStatus: serviceStatus(state, service, withStatus.get(spec.Name ?? '')) }),
+    ...(status && { ServiceStatus: status }),
   };
 }
 
 /** The field is empty without ports and VIPs (swarmkit `allocator/network.go`). */
-function endpoint(state: ClusterState, service: ServiceRecord): ServiceEndpoint {
+function endpoint(state: ObjectSource, service: ServiceRecord): ServiceEndpoint {
   const { spec, ports, vips, networkIds } = service;
   const floating = service.addresses && {
     FloatingAddresses: service.addresses.map(({ address }) => address),

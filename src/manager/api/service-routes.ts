@@ -34,9 +34,10 @@ import { recordKey } from '../state/record-keys.ts';
 import type { ServiceRecord } from '../state/records.ts';
 import type { ApiContext } from './api-context.ts';
 import { JsonCache } from './json-cache.ts';
+import { listResponse } from './listings.ts';
 import { logsResponse } from './log-requests.ts';
 import { checkVersion, isFlagSet } from './request-query.ts';
-import { serviceObject } from './service-object.ts';
+import { serviceObject, serviceStatus } from './service-object.ts';
 
 const FILTERS = ['id', 'label', 'mode', 'name', 'runtime'];
 /** Value of Docker's `runtime` filter that matches every weft service. */
@@ -57,16 +58,19 @@ interface HeldPorts {
 
 export function serviceRoutes(app: Hono, context: ApiContext): void {
   const { state, writer } = context;
-  const texts = new JsonCache<ServiceRecord>(state, (_, service) => serviceObject(state, service));
+  const texts = new JsonCache<ServiceRecord>(serviceObject);
 
   app.get('/services', (c) => {
     const services = selectServices(state.all('services'), c.req.query('filters'));
-    const withStatus = isFlagSet(c.req.query('status'));
-    if (!withStatus) {
-      return c.body(texts.list(services), 200, { 'content-type': 'application/json' });
-    }
+    if (!isFlagSet(c.req.query('status'))) return listResponse(c, context, services, texts.textOf);
     const counts = discoveredCounts(state);
-    return c.json(services.map((service) => serviceObject(state, service, { withStatus: counts })));
+    const counted = services.map((service) => ({
+      service,
+      status: serviceStatus(state, service, counts.get(service.spec.Name ?? '')),
+    }));
+    return listResponse(c, context, counted, (source, { service, status }) =>
+      JSON.stringify(serviceObject(source, service, { status })),
+    );
   });
 
   app.get('/services/:id', (c) => {

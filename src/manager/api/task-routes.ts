@@ -23,6 +23,7 @@ import { newestFirst } from '../state/task-states.ts';
 import type { ApiContext } from './api-context.ts';
 import { driverOptions, listsIpv6, objectHeader, withPrefixes } from './docker-objects.ts';
 import { JsonCache } from './json-cache.ts';
+import { listResponse, type ObjectSource } from './listings.ts';
 import { logsResponse } from './log-requests.ts';
 import { predefinedAttachments } from './predefined-objects.ts';
 import { taskFilterOf } from './release-da68d879-jobs.ts';
@@ -46,23 +47,20 @@ const UNREPORTED_STATES: readonly TaskState[] = ['new', 'pending', 'assigned'];
 export function taskRoutes(app: Hono, context: ApiContext): void {
   const { state } = context;
   const ejectionOf = ({ serviceId, id }: TaskRecord) => context.local.ejectionOf?.(serviceId, id);
-  const objectOf = (task: TaskRecord) => taskObject(state, task, ejectionOf(task));
-  const texts = new JsonCache<TaskRecord>(
-    state,
-    (_, task) => objectOf(task),
-    (_, task) => {
-      const [meshId, ejection] = [meshNetworkId(state, task), ejectionOf(task)];
-      const hang = hangOf(state, task);
-      return ejection || hang ? JSON.stringify([meshId, ejection, hang]) : meshId;
-    },
-  );
+  const objectOf = (source: ObjectSource, task: TaskRecord) =>
+    taskObject(source, task, ejectionOf(task));
+  const texts = new JsonCache<TaskRecord>(objectOf, (source, task) => {
+    const [meshId, ejection] = [meshNetworkId(source, task), ejectionOf(task)];
+    const hang = hangOf(source, task);
+    return ejection || hang ? JSON.stringify([meshId, ejection, hang]) : meshId;
+  });
 
   app.get('/tasks', (c) => {
     const tasks = selectTasks(state, c.req.query('filters')).filter(taskFilterOf(c, state));
-    return c.body(texts.list(tasks), 200, { 'content-type': 'application/json' });
+    return listResponse(c, context, tasks, texts.textOf);
   });
 
-  app.get('/tasks/:id', (c) => c.json(objectOf(findTask(state, c.req.param('id')))));
+  app.get('/tasks/:id', (c) => c.json(objectOf(state, findTask(state, c.req.param('id')))));
 
   app.get('/tasks/:id/logs', (c) =>
     logsResponse(c, context, { tasks: [findTask(state, c.req.param('id'))] }),
@@ -105,7 +103,7 @@ function upToDate(state: ClusterState): (task: TaskRecord) => boolean {
 }
 
 function taskObject(
-  state: ClusterState,
+  state: ObjectSource,
   task: TaskRecord,
   ejection: TaskEjection | undefined,
 ): Task {
@@ -146,7 +144,7 @@ function taskObject(
  * Returns the ID of the ingress network if the routing mesh reaches a task through another network.
  * Docker lists the ingress network for such a task. In weft, the task has no address there.
  */
-function meshNetworkId(state: ClusterState, task: TaskRecord): string | undefined {
+function meshNetworkId(state: ObjectSource, task: TaskRecord): string | undefined {
   if (task.attachments.length === 0) return undefined;
   return state
     .find('services', task.serviceId)
@@ -155,7 +153,7 @@ function meshNetworkId(state: ClusterState, task: TaskRecord): string | undefine
 }
 
 /** Explains why a task stays `starting`. It may run, so no other node gets its slot. */
-function hangOf(state: ClusterState, task: TaskRecord): Pick<TaskStatus, 'Err'> | undefined {
+function hangOf(state: ObjectSource, task: TaskRecord): Pick<TaskStatus, 'Err'> | undefined {
   const node = task.status.state === 'starting' ? hungNodeOf(state, task) : undefined;
   return node === undefined ? undefined : { Err: `waiting for node ${node}` };
 }
@@ -186,7 +184,7 @@ function hostPortConfig({ protocol, targetPort, publishedPort }: PortAssignment)
   };
 }
 
-function attachedNetwork(state: ClusterState, networkId: string): TaskNetwork {
+function attachedNetwork(state: ObjectSource, networkId: string): TaskNetwork {
   const network = state.find('networks', networkId);
   if (network === undefined) return { ID: networkId };
   const { subnet, gateway, subnet6, gateway6 } = network;

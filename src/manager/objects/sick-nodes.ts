@@ -59,7 +59,10 @@ export function describeSick({ description }: NodeRecord, { reason }: NodeCondit
 }
 
 /** Describes the node of an unfinished task, if it can neither start nor stop that task. */
-export function hungNodeOf(view: StateView, task: TaskRecord | undefined): string | undefined {
+export function hungNodeOf(
+  view: Pick<StateView, 'find'>,
+  task: TaskRecord | undefined,
+): string | undefined {
   if (task === undefined || !occupiesNode(task)) return undefined;
   const node = view.find('nodes', task.nodeId ?? '');
   const hang = node && conditionsAgainst(node, task).find(({ isHung }) => isHung);
