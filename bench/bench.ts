@@ -35,7 +35,7 @@ const USAGE = `npm run bench -- dataplane|tables|gossip|control|cluster|docker|d
   --duration SECONDS  cluster: period of service changes, rounded up to whole minutes (600)
   --with-tasks        cluster: each node also runs a task of a service that does not change
   --checkout DIR      cluster: measure the program of another checkout
-  --baseline COMMIT   visibility, start: the commit to compare with
+  --baseline COMMIT   control, visibility, start: the commit to compare with
   --json              print one line of JSON per row, as soon as the row is measured
   --markdown          print a Markdown table, with the command and the machine
 `;

@@ -29,7 +29,7 @@ export interface BenchOptions {
    * checkout.
    */
   readonly checkout: string | undefined;
-  /** Commit that the visibility and start benchmarks compare the current checkout with. */
+  /** Commit that the control, visibility and start benchmarks compare the current checkout with. */
   readonly baseline?: string;
   /** Number of packet threads per agent. If absent, each agent chooses the number. */
   readonly packetThreads?: number;

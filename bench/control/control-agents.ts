@@ -1,8 +1,8 @@
 // Runs simulated nodes: `node control-agents.ts MANAGER:PORT TOKEN COUNT`.
 //
-// Each node opens a real session to the manager. Its tasks run no program and only report their
-// states after a delay. The script prints `ready` when all nodes have joined, and exits when
-// standard input closes.
+// All nodes join at once, and each opens a real session. Their tasks run no program and only report
+// their states after a delay. The nodes do not gossip. The script prints `ready` when all nodes
+// have joined, and exits when standard input closes. See `SimulatedNodes` for the other lines.
 
 import { SILENT_LOG } from '../../src/core/capabilities.ts';
 import { newCertificateRequest } from '../../src/io/pki/node-key.ts';
@@ -11,16 +11,24 @@ import { digestOfToken } from '../../src/manager/trust/join-tokens.ts';
 import { requestJoin } from '../../src/node/session/join-client.ts';
 import { SessionClient } from '../../src/node/session/session-client.ts';
 import type {
+  AssignmentSet,
   JoinRequest,
   LogRecord,
   NodeDescription,
+  TaskStatusReport,
 } from '../../src/protocol/session-protocol.ts';
+import { simulatedAddress } from './simulated-nodes.ts';
 import { SimulatedTasks } from './simulated-tasks.ts';
 
 const [managerAddress = '', token = '', count = '0'] = process.argv.slice(2);
-for (let index = 0; index < Number(count); index += 1) await join(index);
-console.log('ready');
+/** IDs of the services of which a node has had a task. BOUNDED by the benchmark's services. */
+const assigned = new Set<string>();
+let sessions = 0;
+let started = 0;
+
 process.stdin.resume().once('end', () => process.exit());
+await Promise.all(Array.from({ length: Number(count) }, (_, index) => join(index)));
+console.log('ready');
 
 async function join(index: number): Promise<void> {
   const description: NodeDescription = {
@@ -35,15 +43,17 @@ async function join(index: number): Promise<void> {
     token,
     certificateRequest: request,
     description,
-    // This address is in the manager's subnet, but no host uses it.
-    advertiseAddress: `172.30.0.${100 + index}`,
+    advertiseAddress: simulatedAddress(index),
     gossipPort: 7946,
     managerPort: 2377,
     availability: 'active',
   };
   const digest = digestOfToken(token) ?? new Uint8Array();
   const joined = await requestJoin([managerAddress], digest, (client) => client.join(joining));
-  const tasks = new SimulatedTasks((status) => session.taskChanged(status));
+  const tasks = new SimulatedTasks((status) => {
+    countStart(status);
+    session.taskChanged(status);
+  });
   let keys: readonly string[] = [];
   const session = new SessionClient(
     {
@@ -53,9 +63,15 @@ async function join(index: number): Promise<void> {
       events: {
         assigned: (assignments) => {
           keys = (assignments.gossipKeys?.keys ?? []).map(({ id }) => id);
+          announceServices(assignments);
           tasks.assign(assignments);
+          // A copy of all services for each node would not fit into one process.
+          Object.assign(assignments, { services: [] });
         },
-        connected: () => {},
+        connected: (manager) => {
+          sessions += manager === undefined ? -1 : 1;
+          console.log(`sessions ${sessions}`);
+        },
         removed: () => {},
       },
       allStatuses: () => tasks.statuses(),
@@ -66,6 +82,20 @@ async function join(index: number): Promise<void> {
     [managerAddress],
   );
   session.start();
+}
+
+function countStart({ state }: TaskStatusReport): void {
+  if (state !== 'running') return;
+  started += 1;
+  console.log(`started ${started}`);
+}
+
+function announceServices({ tasks }: AssignmentSet): void {
+  for (const { serviceId } of tasks) {
+    if (assigned.has(serviceId)) continue;
+    assigned.add(serviceId);
+    console.log(`assigned ${serviceId}`);
+  }
 }
 
 /** Returns an empty log, because simulated tasks write no output. */

@@ -1,13 +1,13 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import type { HttpClient } from '../../src/io/http/http-client.ts';
-import { type Cluster, eventually, startCluster } from '../../test/support/lab/cluster.ts';
+import { startCluster } from '../../test/support/lab/cluster.ts';
 import { Lab } from '../../test/support/lab/lab.ts';
-import { Lines } from '../../test/support/lab/lines.ts';
 import { buildPackage } from '../package.ts';
 import { type BenchOptions, type Row, row } from '../rows.ts';
 import { type PassTimes, passTimesBetween, readPassTimes } from './control-passes.ts';
+import { quantile } from './quantile.ts';
+import { createNetwork, createService, SimulatedNodes } from './simulated-nodes.ts';
 
-const AGENTS_SCRIPT = new URL('./control-agents.ts', import.meta.url).pathname;
 const NODES = 20;
 const SERVICES = 200;
 const REPLICAS = 5;
@@ -23,7 +23,6 @@ const CONCURRENT_REQUESTS = 4;
 /** Interval at which the client lists services and tasks. */
 const POLL_INTERVAL_MS = 100;
 const WAIT_MS = 300_000;
-const NETWORK = 'bench';
 
 const PHASES = ['create', 'roll', 'drain'] as const;
 type Phase = (typeof PHASES)[number];
@@ -79,7 +78,7 @@ export async function* controlScaleRows({ only }: BenchOptions): AsyncGenerator<
   const large = await measure(SERVICES);
   for (const phase of PHASES) {
     const [ours, tenth] = [large[phase], small[phase]];
-    const p99Ms = ({ latenciesMs }: PhaseFigures): number[] => [at(latenciesMs, 0.99)];
+    const p99Ms = ({ latenciesMs }: PhaseFigures): number[] => [quantile(latenciesMs, 0.99)];
     const rows = [
       row(name(phase), 's', [ours.seconds], TENTH_TIMES_10, [tenth.seconds * 10]),
       row(`${phase}-api-p99`, 'ms', p99Ms(ours), TENTH, p99Ms(tenth)),
@@ -94,7 +93,7 @@ async function measure(services: number): Promise<Figures> {
   const lab = new Lab();
   try {
     const cluster = await startCluster(lab, 1, [], await buildPackage());
-    await startAgents(cluster);
+    await SimulatedNodes.join(lab, [cluster.manager], NODES);
     const client = new MeasuredClient(cluster.manager.api);
     const phase = async (work: () => Promise<void>): Promise<PhaseFigures> => {
       const before = await readPassTimes(cluster);
@@ -119,21 +118,6 @@ async function measure(services: number): Promise<Figures> {
   }
 }
 
-/** Drains the manager's own node so that it runs no tasks, then joins the simulated nodes. */
-async function startAgents({ lab, manager }: Cluster): Promise<void> {
-  await manager.weft('node', 'update', '--availability', 'drain', manager.host.name);
-  const { stdout } = await manager.weft('join-token', '-q', 'worker');
-  const args = [`${manager.host.address}:2377`, stdout.trim(), String(NODES)];
-  const child = lab.spawn(manager.host, [process.execPath, AGENTS_SCRIPT, ...args]);
-  await new Lines(child).until(/^ready$/);
-  await eventually('all nodes are ready', async () => {
-    const nodes = (await manager.api.json('GET', '/nodes')) as readonly {
-      readonly Status: { readonly State: string };
-    }[];
-    return nodes.filter(({ Status }) => Status.State === 'ready').length > NODES || undefined;
-  });
-}
-
 /** API client that records the latency of each request. */
 class MeasuredClient {
   readonly #api: HttpClient;
@@ -152,22 +136,9 @@ class MeasuredClient {
 }
 
 async function createAll(client: MeasuredClient, services: number): Promise<void> {
-  const Config = [{ Subnet: '10.50.0.0/16' }];
-  const network = { Name: NETWORK, Driver: 'overlay', IPAM: { Config } };
-  await client.json('POST', '/networks/create', { body: network });
+  await createNetwork(client);
   const create = (index: number): Promise<unknown> =>
-    client.json('POST', '/services/create', {
-      body: {
-        Name: `service${index}`,
-        Labels: { 'weft.runtime': 'process' },
-        TaskTemplate: {
-          ContainerSpec: { Image: 'weft/busybox', Command: ['sleep'], Args: ['1000000'] },
-          Networks: [{ Target: NETWORK }],
-        },
-        Mode: { Replicated: { Replicas: REPLICAS } },
-        UpdateConfig: { Parallelism: 0 },
-      },
-    });
+    createService(client, `service${index}`, REPLICAS);
   await Promise.all([
     forEach(
       Array.from({ length: services }, (_, index) => index),
@@ -239,10 +210,4 @@ async function forEach<Item>(
     for (const item of left) await work(item);
   };
   await Promise.all(Array.from({ length: CONCURRENT_REQUESTS }, worker));
-}
-
-/** Returns the nearest-rank quantile of the values. `share` ranges from 0 to 1. */
-function at(values: readonly number[], share: number): number {
-  const sorted = values.toSorted((a, b) => a - b);
-  return sorted[Math.max(0, Math.ceil(sorted.length * share) - 1)] ?? Number.NaN;
 }

@@ -4,6 +4,7 @@ import { controlLabRowNames, controlLabRows } from './control-lab.ts';
 import { controlLeaderRowNames, controlLeaderRows } from './control-leader.ts';
 import { controlPortsPeers, controlPortsRowNames, controlPortsRows } from './control-ports.ts';
 import { controlScalePeers, controlScaleRowNames, controlScaleRows } from './control-scale.ts';
+import { controlSizePeers, controlSizeRowNames, controlSizeRows } from './control-size.ts';
 import { rollingUpdatePeers, rollingUpdateRowNames, rollingUpdateRows } from './rolling-update.ts';
 
 /** Control plane benchmarks, in output order. */
@@ -12,6 +13,7 @@ const PARTS = [
   { names: controlLeaderRowNames, rows: controlLeaderRows, peers: [DOCKER_SWARM] },
   { names: rollingUpdateRowNames, rows: rollingUpdateRows, peers: rollingUpdatePeers },
   { names: controlScaleRowNames, rows: controlScaleRows, peers: controlScalePeers },
+  { names: controlSizeRowNames, rows: controlSizeRows, peers: controlSizePeers },
   { names: controlPortsRowNames, rows: controlPortsRows, peers: controlPortsPeers },
 ];
 
