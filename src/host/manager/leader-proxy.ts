@@ -39,6 +39,8 @@ const NOT_LEADING_HEADER = 'weft-not-leading';
 /** API paths that only the leader can serve, because it holds the nodes' sessions. */
 const FOR_LEADER =
   /^\/(?:(?:services|tasks)\/[^/]+\/logs|weft\/(?:logs|scaling|rules\/unconfirmed))$/;
+/** The reports of many nodes end with one commit, and the next ones must not cost a handshake each. */
+const IDLE_CONNECTIONS_MAX = 1_024;
 const ROUTES: readonly PeerRoute[] = Object.values(PEER_ROUTES);
 
 export interface LeaderProxyDeps {
@@ -52,7 +54,7 @@ export interface LeaderProxyDeps {
 /** Request handler of a manager. Serves reads, and forwards the rest to the leader. */
 export class LeaderProxy {
   readonly #deps: LeaderProxyDeps;
-  readonly #pool = new ConnectionPool();
+  readonly #pool = new ConnectionPool(IDLE_CONNECTIONS_MAX);
 
   constructor(deps: LeaderProxyDeps) {
     this.#deps = deps;

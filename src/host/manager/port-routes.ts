@@ -2,17 +2,24 @@ import type { Duplex } from 'node:stream';
 import { Hono } from 'hono';
 import type { PeerHandler } from '../../io/http/http-server.ts';
 import { agreeToUpgrade, refuseUpgrade, type Upgrade } from '../../io/http/upgrade.ts';
-import type { SessionBindings } from '../../manager/session/leader-callers.ts';
+import { roleOfJoiner, type SessionBindings } from '../../manager/session/leader-callers.ts';
 import type { StateView } from '../../manager/state/cluster-state.ts';
 import { answerErrors } from '../../protocol/http/http-errors.ts';
 import { ManagerError } from '../../protocol/http/manager-error.ts';
 import { servePeerRoutes } from '../../protocol/http/route-server.ts';
-import { ELECTION_ROUTES, PEER_HEADER, WAY_BACK_ROUTES } from '../../protocol/peer-routes.ts';
+import {
+  ELECTION_ROUTES,
+  LEADER_ROUTES,
+  PEER_HEADER,
+  WAY_BACK_ROUTES,
+} from '../../protocol/peer-routes.ts';
 import type { NodeIdentity, Peer } from '../../protocol/pki/node-identity.ts';
 import type { RecoveredSide } from '../../protocol/recovery.ts';
 import { matchRoute, type PeerRoutes } from '../../protocol/route.ts';
 import type { LeaderProxy } from './leader-proxy.ts';
 import { type WayBackRouteDeps, wayBackApi } from './way-back-route.ts';
+
+const JOIN_ROUTES: PeerRoutes = { ...WAY_BACK_ROUTES, NodeJoin: LEADER_ROUTES.NodeJoin };
 
 export interface PortRoutesDeps extends WayBackRouteDeps {
   readonly clusterId: () => string | undefined;
@@ -49,13 +56,15 @@ export class PortRoutes {
     );
   }
 
-  readonly answer: PeerHandler = async (request, { peer, from }) => {
+  readonly answer: PeerHandler = async (request, { peer, from, vouch }) => {
     const { pathname } = new URL(request.url);
     const isIn = (routes: PeerRoutes): boolean =>
       Object.values(routes).some((route) => matchRoute(route, request.method, pathname));
     if (isIn(ELECTION_ROUTES)) return await this.#election.fetch(request, { peer });
     const ready = await this.#deps.ready();
     if (ready === undefined) return this.#deps.refusal();
+    if (peer.kind !== 'node' && isIn(JOIN_ROUTES) && (await hasToken(ready.state, request)))
+      vouch?.();
     // The leader answers 404 to what an older follower has forwarded, and the host joins untested.
     if (isIn(WAY_BACK_ROUTES) && !request.headers.has(PEER_HEADER))
       return await this.#wayBack.fetch(request, { view: ready.state, from });
@@ -81,6 +90,11 @@ export class PortRoutes {
     }
     refuseUpgrade(socket);
   }
+}
+
+/** Checks the join token of a client without a certificate, whose body the server has limited. */
+async function hasToken(view: StateView, request: Request): Promise<boolean> {
+  return (await roleOfJoiner(view, request.clone()).catch(() => undefined)) !== undefined;
 }
 
 function certifiedManager(peer: Peer, clusterId: string | undefined): NodeIdentity {

@@ -33,9 +33,9 @@ export class ConnectionLimit {
   }
 
   /** Admits a connection as idle. Destroys it and returns false if no room can be made. */
-  admit(socket: Socket, client = ''): boolean {
-    const { connectionsMax, perClientMax = connectionsMax } = this.#bounds;
-    const isClientFull = (this.#counts.get(client) ?? 0) >= perClientMax;
+  admit(socket: Socket, client = '', perClientMax = this.#bounds.perClientMax): boolean {
+    const { connectionsMax } = this.#bounds;
+    const isClientFull = (this.#counts.get(client) ?? 0) >= (perClientMax ?? connectionsMax);
     if (isClientFull || this.#open.size >= connectionsMax) {
       this.#onFull();
       const evicted = this.#oldestIdle(isClientFull ? client : undefined) ?? socket;

@@ -8,7 +8,7 @@ export const IDLE_TIMEOUT_MS = 70_000;
  * Node.js then sends ten probes a second apart, so a lost mapping ends a connection within 35 s.
  */
 export const KEEPALIVE_MS = 25_000;
-/** Maximum number of idle connections to one server. */
+/** Default maximum number of idle connections to one server. */
 const IDLE_CONNECTIONS_MAX = 4;
 
 /**
@@ -16,15 +16,20 @@ const IDLE_CONNECTIONS_MAX = 4;
  * so `sendRequest` retries such a request. Idle connections do not keep the process alive.
  */
 export class ConnectionPool {
+  readonly #idleMax: number;
   #current: { readonly agent: Agent; readonly options: ConnectionOptions } | undefined;
   #isClosed = false;
+
+  constructor(idleMax: number = IDLE_CONNECTIONS_MAX) {
+    this.#idleMax = idleMax;
+  }
 
   /** Returns the pool's `https.Agent`, unless the pool is closed. A changed certificate or CA closes its connections. */
   agentFor(options: ConnectionOptions): Agent | undefined {
     if (this.#isClosed) return undefined;
     const { cert, ca } = this.#current?.options ?? {};
     if (cert !== options.cert || ca !== options.ca) this.#retire();
-    this.#current ??= { agent: newAgent(), options };
+    this.#current ??= { agent: newAgent(this.#idleMax), options };
     return this.#current.agent;
   }
 
@@ -43,14 +48,14 @@ export class ConnectionPool {
   }
 }
 
-function newAgent(): Agent {
+function newAgent(idleMax: number): Agent {
   // Load node:https on demand. A static import would load TLS for every CLI command.
   const https = process.getBuiltinModule('node:https');
   return new https.Agent({
     keepAlive: true,
     keepAliveMsecs: KEEPALIVE_MS,
     timeout: IDLE_TIMEOUT_MS,
-    maxFreeSockets: IDLE_CONNECTIONS_MAX,
+    maxFreeSockets: idleMax,
     maxCachedSessions: 0, // A resumed TLS session would skip certificate verification.
   });
 }

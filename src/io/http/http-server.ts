@@ -41,14 +41,24 @@ const NODE_BOUNDS: ConnectionBounds = {
   idleMs: 2 * IDLE_TIMEOUT_MS,
 };
 
+/**
+ * Length of the kernel's queue of new connections to a manager, in which the nodes of a whole
+ * cluster wait for their handshakes. `net.core.somaxconn` may shorten it.
+ */
+const MANAGER_BACKLOG = 4_096;
+
 /** HTTP request handler, with the signature of `app.fetch` in the Hono web framework. */
 export type FetchHandler = (request: Request) => Response | Promise<Response>;
 
 /** Request handler that also receives the client's TLS identity and source address. */
-export type PeerHandler = (
-  request: Request,
-  bindings: { readonly peer: Peer; readonly from: string },
-) => Response | Promise<Response>;
+export type PeerHandler = (request: Request, client: TlsClient) => Response | Promise<Response>;
+
+export interface TlsClient {
+  readonly peer: Peer;
+  readonly from: string;
+  /** Reports a valid join token. See {@link UnauthenticatedClients.vouchFor}. */
+  readonly vouch?: () => void;
+}
 
 export type ListenAddress =
   | { readonly kind: 'unix'; readonly path: string }
@@ -163,7 +173,7 @@ export async function serveTls(
     if (peer.kind === 'node') onUpgrade(request, socket, peer);
     else refuseUpgrade(socket);
   });
-  await listen(server, { kind: 'tcp', ...address });
+  await listen(server, { kind: 'tcp', ...address }, MANAGER_BACKLOG);
   limitSegments(server);
   return { port: portOf(server), close, setIdentity };
 }
@@ -191,7 +201,8 @@ function tlsServer(
   const answer = getRequestListener((request, bindings) => {
     const { incoming } = bindings as HttpBindings; // The cast is safe, because this server never uses HTTP/2.
     const { socket } = incoming;
-    return handler(request, { peer: peerBehind(socket), from: socket.remoteAddress ?? '' });
+    const vouch = (): void => clients.vouchFor(socket);
+    return handler(request, { peer: peerBehind(socket), from: socket.remoteAddress ?? '', vouch });
   });
   const options = {
     ...tlsServerOptions(identity),
@@ -211,7 +222,10 @@ function tlsServer(
   server.on('secureConnection', (socket) => {
     socket.setKeepAlive(true, KEEPALIVE_MS);
     const peer = peerBehind(socket);
-    if (peer.kind === 'node') nodes.admit(socket, peer.identity.nodeId);
+    if (peer.kind !== 'node') return;
+    const { nodeId, role } = peer.identity;
+    // A follower relays the connections of any number of nodes.
+    nodes.admit(socket, nodeId, role === 'manager' ? NODE_BOUNDS.connectionsMax : undefined);
   });
   server.requestTimeout = 0; // No timeout: node sessions and `logs --follow` run indefinitely.
   server.keepAliveTimeout = IDLE_TIMEOUT_MS;
@@ -238,7 +252,7 @@ function trackConnections(server: Server): ReadonlySet<Socket> {
   return connections;
 }
 
-async function listen(server: Server, address: ListenAddress): Promise<void> {
+async function listen(server: Server, address: ListenAddress, backlog?: number): Promise<void> {
   await new Promise<void>((resolve, reject) => {
     server.once('error', (cause: NodeJS.ErrnoException) => {
       reject(
@@ -249,7 +263,7 @@ async function listen(server: Server, address: ListenAddress): Promise<void> {
     });
     const done = () => resolve();
     if (address.kind === 'unix') server.listen(address.path, done);
-    else server.listen(address.port, address.host, done);
+    else server.listen(address.port, address.host, backlog, done);
   });
 }
 

@@ -13,6 +13,10 @@ const RESPONSE_TIMEOUT_MS = 30_000;
 const HANDSHAKES_MAX = 256;
 /** Maximum number of concurrent connections from clients without a cluster certificate. */
 const CLIENTS_MAX = 128;
+/** Maximum number of clients with a join token that wait for their answer: a whole cluster. */
+const JOINERS_MAX = 4_096;
+/** Time for which a joining host waits for its answer. */
+const JOIN_TIMEOUT_MS = 60_000;
 /** The limit fits a join request with its CSR, labels and plugin list. */
 export const BODY_BYTES_MAX: number = 64 * 1024;
 
@@ -29,6 +33,9 @@ export class UnauthenticatedClients {
     connectionsMax: CLIENTS_MAX,
     idleMs: REQUEST_TIMEOUT_MS,
   });
+  /** Connections that {@link vouchFor} has moved out of `#clients`. */
+  readonly #joiners = new ConnectionLimit({ connectionsMax: JOINERS_MAX });
+  readonly #deadlines = new WeakMap<Socket, NodeJS.Timeout>();
 
   /** @param isNode - Checks whether a connection has a valid node certificate. */
   constructor(server: Server, isNode: (socket: TLSSocket) => boolean) {
@@ -58,11 +65,26 @@ export class UnauthenticatedClients {
       response.end(JSON.stringify({ message }), () => request.socket.destroy());
     } else {
       this.#clients.hold(request.socket);
-      const timer = setTimeout(() => request.socket.destroy(), RESPONSE_TIMEOUT_MS).unref();
-      request.socket.once('close', () => clearTimeout(timer));
+      this.#closeAfter(request.socket, RESPONSE_TIMEOUT_MS);
       request.rawBody = body;
       answer();
     }
+  }
+
+  /** Lets a client that has shown a valid join token wait in a queue that strangers cannot fill. */
+  vouchFor(socket: Socket): void {
+    if (!this.#clients.has(socket)) return;
+    this.#clients.forget(socket);
+    if (!this.#joiners.admit(socket)) return;
+    this.#joiners.hold(socket);
+    this.#closeAfter(socket, JOIN_TIMEOUT_MS);
+  }
+
+  #closeAfter(socket: Socket, timeoutMs: number): void {
+    clearTimeout(this.#deadlines.get(socket));
+    const timer = setTimeout(() => socket.destroy(), timeoutMs).unref();
+    this.#deadlines.set(socket, timer);
+    socket.once('close', () => clearTimeout(timer));
   }
 
   #handshakeStarted(socket: Socket): void {

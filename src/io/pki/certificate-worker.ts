@@ -1,4 +1,5 @@
 import { errorText } from '../../core/coded-error.ts';
+import { Serial } from '../../core/serial.ts';
 import type { CertificateOrder, RootAuthority } from '../../protocol/pki/authority.ts';
 import { serveRequests } from '../threads/serve-requests.ts';
 import { crossSign, issue, newRoot } from './certificate-signing.ts';
@@ -31,4 +32,6 @@ async function answer(task: CertificateTask): Promise<CertificateAnswer> {
   }
 }
 
-serveRequests(answer);
+// Interleaved requests would all end as late as the last one.
+const turns = new Serial();
+serveRequests((task: CertificateTask) => turns.run(() => answer(task)));

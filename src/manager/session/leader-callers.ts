@@ -1,4 +1,4 @@
-import type { Context, HonoRequest } from 'hono';
+import type { Context } from 'hono';
 import { errorText } from '../../core/coded-error.ts';
 import type { NodeRole } from '../../protocol/docker/docker-api.ts';
 import { ManagerError } from '../../protocol/http/manager-error.ts';
@@ -42,7 +42,10 @@ export function leaderCallers(view: StateView, admission: Admission) {
 }
 
 /** Returns the role that the token in a request's body grants, or throws UNAUTHENTICATED. */
-export async function roleOfJoiner(view: StateView, request: HonoRequest): Promise<NodeRole> {
+export async function roleOfJoiner(
+  view: StateView,
+  request: Pick<Request, 'text'>,
+): Promise<NodeRole> {
   return authenticateToken(view, parseBody(tokenSchema, await request.text()).token);
 }
 

@@ -110,6 +110,7 @@ async function startPort(t: Test) {
     ready: async () => ({ state: lab.manager.state, proxy }),
     refusal: Response.error,
   });
+  const vouched: string[] = [];
   const ask = async (route: PeerRoute, client: string, body: unknown): Promise<number> => {
     const [peer, named] = peers[client]!;
     const [method, path] = splitRequest(
@@ -124,12 +125,13 @@ async function startPort(t: Test) {
     const headers: Record<string, string> = named ? { [PEER_HEADER]: JSON.stringify(named) } : {};
     const init = { method, headers, ...(route.body && jsonBody(body, headers)) };
     const request = new Request(`https://manager${path}`, init);
-    const response = await port.answer(request, { peer, from: HOST.advertiseAddress });
+    const vouch = (): void => void vouched.push(route.request);
+    const response = await port.answer(request, { peer, from: HOST.advertiseAddress, vouch });
     if (response.ok && route.output) route.output.parse(await response.json());
     else await response.body?.cancel();
     return response.status;
   };
-  return { lab, ask };
+  return { lab, ask, vouched };
 }
 
 const ROUTES: readonly PeerRoute[] = Object.values(PEER_ROUTES);
@@ -161,13 +163,15 @@ for (const route of ROUTES) {
 }
 
 test('a join token admits a stranger, and only to the routes for a token', async (t) => {
-  const { lab, ask } = await startPort(t);
+  const { lab, ask, vouched } = await startPort(t);
+  for (const route of ROUTES) await ask(route, 'stranger', bodyOf('stranger'));
   const body = bodyOf('stranger', lab.manager.joinTokens().worker);
   const admitted: string[] = [];
   for (const route of ROUTES.toReversed()) {
     if (![401, 403].includes(await ask(route, 'stranger', body))) admitted.push(route.request);
   }
   t.strictSame(admitted, ['POST /weft/v1/way-back', 'POST /weft/v1/join']);
+  t.strictSame(vouched, admitted, 'only these requests leave the limit for strangers');
 });
 
 test('a route validates its body, but only for its caller', async (t) => {

@@ -3,18 +3,18 @@ import { connect as connectTcp, type Socket } from 'node:net';
 import { connect as connectTls, type TLSSocket } from 'node:tls';
 import { type Test, test } from 'tap';
 import { HttpClient } from '../../../src/io/http/http-client.ts';
-import { serveTls } from '../../../src/io/http/http-server.ts';
+import { type PeerHandler, serveTls } from '../../../src/io/http/http-server.ts';
 import { BODY_BYTES_MAX } from '../../../src/io/http/unauthenticated-clients.ts';
 import { tlsClientOptions } from '../../../src/io/pki/tls-options.ts';
 import { identityFrom, MAKER } from '../../support/manager/certificates.ts';
 
-/**
- * Starts a manager's TLS server that responds with the request's body size and the kind of peer.
- */
-async function serve(t: Test) {
+/** Responds with the request's body size and the kind of peer. */
+const describe: PeerHandler = async (request, { peer }) =>
+  Response.json({ bytes: (await request.text()).length, kind: peer.kind });
+
+/** Starts a manager's TLS server. */
+async function serve(t: Test, handler: PeerHandler = describe) {
   const root = await MAKER.newRoot(Date.now());
-  const handler = async (request: Request, { peer }: { peer: { kind: string } }) =>
-    Response.json({ bytes: (await request.text()).length, kind: peer.kind });
   const identity = await identityFrom(root, { role: 'manager' });
   const address = { host: '127.0.0.1', port: 0 };
   const server = await serveTls(handler, address, identity, (_, socket) => socket.destroy());
@@ -120,4 +120,27 @@ test('a TLS client without a certificate may send only one small request per con
     'GET /weft/v1/etcd HTTP/1.1\r\nHost: x\r\nConnection: Upgrade\r\nUpgrade: weft-etcd\r\n\r\n',
   );
   await closed(upgrade);
+});
+
+test('clients with a join token queue beyond the limit for strangers, which still holds', async (t) => {
+  const STRANGERS_MAX = 128;
+  const turn = Promise.withResolvers<void>();
+  let onWaiting = (): void => {};
+  const { stranger } = await serve(t, async ({ url }, { vouch }) => {
+    if (url.endsWith('/token')) vouch?.();
+    onWaiting();
+    await turn.promise;
+    return Response.json('answered');
+  });
+  const answers: Promise<unknown>[] = [];
+  const wait = (path: string): Promise<unknown> =>
+    new Promise((resolve, reject) => {
+      onWaiting = () => resolve(undefined);
+      answers.push(stranger.json('POST', path).catch(reject));
+    });
+  for (let count = 0; count <= STRANGERS_MAX; count += 1) await wait('/token');
+  for (let count = 0; count < STRANGERS_MAX; count += 1) await wait('/');
+  await t.rejects(stranger.json('POST', '/'), { message: /connection was closed/ });
+  turn.resolve();
+  t.same(new Set(await Promise.all(answers)), new Set(['answered']));
 });
