@@ -1,7 +1,7 @@
 import { close, fdatasync, open } from 'node:fs';
 import type { DatabaseSync, StatementSync } from 'node:sqlite';
 import { promisify } from 'node:util';
-import type { Log } from '../core/capabilities.ts';
+import type { Clock, Log } from '../core/capabilities.ts';
 import type {
   Store,
   StoreCondition,
@@ -11,6 +11,7 @@ import type {
   StoreResult,
 } from '../core/store.ts';
 import { StoreError } from '../core/store-error.ts';
+import { SYSTEM_CLOCK } from '../io/system.ts';
 import { prefixEnd } from './keys.ts';
 import { openStoreFile, toStoreError, withStoreErrors } from './sqlite-file.ts';
 import {
@@ -24,6 +25,11 @@ import { Watchers } from './watchers.ts';
 
 /** Timeout for the previous agent to unlock the file. It blocks the thread, only at startup. */
 const BUSY_TIMEOUT_MS_DEFAULT = 5_000;
+/** Wait for a sync from which the disk counts as slow. */
+const SLOW_SYNC_MS = 250;
+/** Pages in the WAL at which a commit makes a checkpoint: SQLite's default, and 100 MiB. */
+const CHECKPOINT_PAGES = 1_000;
+const CHECKPOINT_PAGES_SLOW = 25_600;
 
 const COLUMNS = 'key, value AS text, revision, create_revision AS createRevision';
 
@@ -31,6 +37,7 @@ export interface SqliteStoreOptions {
   /** Created with its directories unless `mustExist`. SQLite keeps a `-wal` file beside it. */
   readonly path: string;
   readonly log: Log;
+  readonly clock?: Pick<Clock, 'nowMs'>;
   readonly busyTimeoutMs?: number;
   /** True to refuse a missing or empty SQLite file instead of creating a new cluster store. */
   readonly mustExist?: boolean;
@@ -65,6 +72,8 @@ export class SqliteStore implements Store {
   readonly #watchers: Watchers;
   readonly #statements: Statements;
   readonly #sync: GroupSync;
+  readonly #clock: Pick<Clock, 'nowMs'>;
+  #checkpointPages = CHECKPOINT_PAGES;
   #isClosed = false;
 
   /**
@@ -74,10 +83,15 @@ export class SqliteStore implements Store {
   static open(options: SqliteStoreOptions): SqliteStore {
     const { path, busyTimeoutMs = BUSY_TIMEOUT_MS_DEFAULT, mustExist = false } = options;
     const database = openStoreFile({ path, busyTimeoutMs, mustExist });
-    return new SqliteStore(path, database, options.log);
+    return new SqliteStore(path, database, options);
   }
 
-  private constructor(path: string, database: DatabaseSync, log: Log) {
+  private constructor(
+    path: string,
+    database: DatabaseSync,
+    { log, clock = SYSTEM_CLOCK }: SqliteStoreOptions,
+  ) {
+    this.#clock = clock;
     this.#path = path;
     this.#database = database;
     this.#watchers = new Watchers(log);
@@ -137,11 +151,21 @@ export class SqliteStore implements Store {
   /** Waits until all commits are on disk. `isWritten` is true if the caller has just made one. */
   async #durable(isWritten = false): Promise<void> {
     if (!isWritten && this.#sync.isSettled) return;
+    const startMs = this.#clock.nowMs();
     try {
       await this.#sync.sync();
     } catch (error) {
       throw toStoreError(this.#path, error);
     }
+    this.#paceCheckpoints(this.#clock.nowMs() - startMs);
+  }
+
+  /** Postpones checkpoints while the disk is slow, because their syncs block the thread. */
+  #paceCheckpoints(syncMs: number): void {
+    const pages = syncMs < SLOW_SYNC_MS ? CHECKPOINT_PAGES : CHECKPOINT_PAGES_SLOW;
+    if (pages === this.#checkpointPages || this.#isClosed) return;
+    this.#checkpointPages = pages;
+    this.#database.exec(`PRAGMA wal_autocheckpoint = ${pages}`);
   }
 
   #commit(conditions: readonly StoreCondition[], ops: readonly StoreOp[]): TransactionPlan {

@@ -230,3 +230,23 @@ test('SqliteStore: SIGKILL loses no acknowledged write and leaves no partial tra
     await store.close();
   }
 });
+
+test('SqliteStore: makes no checkpoint while syncs are slow', async (t) => {
+  const path = join(t.testdir(), 'store.db');
+  let [nowMs, stepMs] = [0, 1_000];
+  const nowMsAfterStep = (): number => {
+    nowMs += stepMs;
+    return nowMs;
+  };
+  const store = SqliteStore.open({ path, log: SILENT_LOG, clock: { nowMs: nowMsAfterStep } });
+  t.teardown(() => store.close());
+  const put = (key: string, value: string) => store.transact([], [{ kind: 'put', key, value }]);
+  const LARGE_BYTES = 5_000_000;
+  await put('first', '');
+  await put('large', 'x'.repeat(LARGE_BYTES));
+  t.ok(statSync(path).size < LARGE_BYTES, 'the value is only in the WAL');
+  stepMs = 1;
+  await put('quick', '');
+  await put('last', '');
+  t.ok(statSync(path).size > LARGE_BYTES, 'the checkpoint follows a quick sync');
+});
