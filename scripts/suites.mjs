@@ -282,7 +282,7 @@ export const SUITES = {
     about: 'system tests with three managers, which get more CPU time than the tests beside them',
     files: [
       'e2e/cluster/{address-change-managers,existing-etcd}',
-      'e2e/cluster/{host-replacement,manager-chaos,recovery}',
+      'e2e/cluster/{host-replacement,manager-chaos,recovery,slow-disk}',
       'e2e/sites/three-sites',
     ],
     runs: 'ci',

@@ -7,13 +7,13 @@ import { StoreError } from '../../core/store-error.ts';
 import type { Caller } from '../../io/pki/tls-options.ts';
 import { SYSTEM_CLOCK, systemScope, within } from '../../io/system.ts';
 import type { Manager } from '../../manager/manager.ts';
-import { managerAddresses } from '../../manager/objects/managers.ts';
+import { managerAddress, managerAddresses, managersOf } from '../../manager/objects/managers.ts';
 import { possibleRivals } from '../../manager/objects/recover-cluster.ts';
 import { clusterOf } from '../../manager/state/cluster.ts';
 import { ManagerClient } from '../../node/session/manager-client.ts';
 import { PEER_ROUTES } from '../../protocol/peer-routes.ts';
 import type { LeadershipState } from '../../store/etcd/leadership.ts';
-import { pulses, watchLeader } from './leader-pulse.ts';
+import { askLeads, pulses, watchLeader } from './leader-pulse.ts';
 import { type Candidacy, type Leader, type ManagerState, noLeader } from './store-connection.ts';
 
 /** Intervals at which the leader notifies former managers of a cluster recovery. */
@@ -51,7 +51,10 @@ export class LeaderElection {
     this.#own = own;
     this.#scope = systemScope(deps.log);
     this.#term = this.#scope.child();
-    this.#candidacy = deps.state.stand(own, (change) => this.#changed(change));
+    this.#candidacy = deps.state.stand(own, {
+      onChange: (change) => this.#changed(change),
+      isUnrivaled: (timeoutMs) => this.#isUnrivaled(timeoutMs),
+    });
   }
 
   get leader(): Leader | undefined {
@@ -125,7 +128,10 @@ export class LeaderElection {
         leader,
         trust,
         roundTripOf,
-        onPulse: () => this.#setLost(false),
+        onPulse: () => {
+          this.#setLost(false);
+          this.#candidacy.support();
+        },
         onSilent: (wasReachable) => this.#leaderSilent(wasReachable),
       });
     } else log.warn({}, 'no manager leads');
@@ -167,6 +173,17 @@ export class LeaderElection {
     const revision = await this.#deps.state.head().catch(() => undefined);
     if (state !== this.#state) return;
     this.#setLost(revision === undefined);
+  }
+
+  /** Checks that a majority of the managers answers, this one included, and that no other leads. */
+  async #isUnrivaled(timeoutMs: number): Promise<boolean> {
+    const { manager, trust } = this.#deps;
+    const others = managersOf(manager.state).filter(({ id }) => id !== this.#own.nodeId);
+    const answers = await Promise.all(
+      others.map((other) => askLeads(managerAddress(other), trust, timeoutMs)),
+    );
+    const followers = answers.filter((leads) => leads === false).length;
+    return !answers.includes(true) && 2 * (followers + 1) > others.length + 1;
   }
 
   #setLost(isLost: boolean): void {

@@ -3,7 +3,7 @@
 import { REQUEST_ROUND_TRIPS, type RoundTripOf } from '../../core/distance.ts';
 import { splitHostPort } from '../../core/net/ip.ts';
 import type { Scope } from '../../core/scope.ts';
-import { HttpClient } from '../../io/http/http-client.ts';
+import { HttpClient, HttpError } from '../../io/http/http-client.ts';
 import type { Caller } from '../../io/pki/tls-options.ts';
 import { tlsClientOptions } from '../../io/pki/tls-options.ts';
 import { MANAGER_PORT } from '../../protocol/manager-port.ts';
@@ -20,6 +20,7 @@ const REPAIR_ROUND_TRIPS = 3;
 const RECONNECT_TIMEOUT_MS = 1_000;
 /** Delay between attempts to connect to an unreachable leader. */
 const RETRY_MS = 500;
+const NOT_LEADING_STATUS = 503;
 
 /** Returns a stream of heartbeats, until the term ends. */
 export function pulses(term: Scope): ReadableStream<Uint8Array> {
@@ -38,7 +39,7 @@ interface LeaderWatch {
   readonly leader: Leader;
   readonly trust: () => Caller;
   readonly roundTripOf: RoundTripOf;
-  /** Called on the first heartbeat of each connection. */
+  /** Called on each heartbeat. */
   readonly onPulse: () => void;
   /** Called while heartbeats are missing; `wasReachable` if some just came. Must not reject. */
   readonly onSilent: (wasReachable: boolean) => Promise<void>;
@@ -69,9 +70,6 @@ async function listen(
   { leader, trust, roundTripOf, onPulse }: LeaderWatch,
   firstMs: number,
 ): Promise<boolean> {
-  const { host, port } = splitHostPort(leader.address, MANAGER_PORT);
-  const options = () => tlsClientOptions(trust());
-  const http = new HttpClient({ kind: 'tls', host, port, options }, { peerName: 'the leader' });
   const silence = new AbortController();
   const abortAfter = (lanMs: number, roundTrips: number): (() => void) =>
     scope.after(lanMs + roundTrips * roundTripOf(leader.nodeId), () => silence.abort());
@@ -79,9 +77,8 @@ async function listen(
   let hasPulse = false;
   try {
     const signal = AbortSignal.any([scope.signal, silence.signal]);
-    const request = splitRequest(PEER_ROUTES.LeaderPulse.request);
-    for await (const _ of await http.stream(...request, { signal })) {
-      if (!hasPulse && !scope.isClosed) onPulse();
+    for await (const _ of await openPulses(leader.address, trust, signal)) {
+      if (!scope.isClosed) onPulse();
       hasPulse = true;
       cancelTimeout();
       cancelTimeout = abortAfter(SILENCE_MS, REPAIR_ROUND_TRIPS);
@@ -92,4 +89,30 @@ async function listen(
     cancelTimeout();
   }
   return hasPulse;
+}
+
+/** Asks a manager whether it leads. Returns undefined without an answer in time. */
+export async function askLeads(
+  address: string,
+  trust: () => Caller,
+  timeoutMs: number,
+): Promise<boolean | undefined> {
+  try {
+    await openPulses(address, trust, AbortSignal.timeout(timeoutMs));
+    return true;
+  } catch (error) {
+    const detail = error instanceof HttpError ? error.detail : undefined;
+    return detail?.code === 'STATUS' && detail.status === NOT_LEADING_STATUS ? false : undefined;
+  }
+}
+
+function openPulses(
+  address: string,
+  trust: () => Caller,
+  signal: AbortSignal,
+): Promise<AsyncIterable<Uint8Array>> {
+  const { host, port } = splitHostPort(address, MANAGER_PORT);
+  const options = () => tlsClientOptions(trust());
+  const http = new HttpClient({ kind: 'tls', host, port, options }, { peerName: 'the leader' });
+  return http.stream(...splitRequest(PEER_ROUTES.LeaderPulse.request), { signal });
 }

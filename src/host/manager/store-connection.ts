@@ -3,12 +3,12 @@ import type { Store } from '../../core/store.ts';
 import { RecordFormats } from '../../manager/state/record-formats.ts';
 import type { EtcdSettings } from '../../protocol/messages/invitation.ts';
 import type { EtcdClientOptions } from '../../store/etcd/etcd-client.ts';
-import type { Leadership, LeadershipState } from '../../store/etcd/leadership.ts';
+import type { Leadership, LeadershipOptions } from '../../store/etcd/leadership.ts';
 import { SealedStore } from '../../store/sealed.ts';
 import { SqliteStore } from '../../store/sqlite.ts';
 
 /** One manager's place in the election. With a SQLite store, it always leads. */
-export type Candidacy = Pick<Leadership, 'state' | 'takeOver' | 'resign' | 'close'>;
+export type Candidacy = Pick<Leadership, 'state' | 'takeOver' | 'support' | 'resign' | 'close'>;
 
 /** Open connection of one manager to the cluster store. */
 export interface ManagerState {
@@ -23,7 +23,7 @@ export interface ManagerState {
   /** Returns a revision with all committed writes. Throws STORE_NO_QUORUM in an outage. */
   head(): Promise<number>;
   /** Enters the election with `value`. The store accepts writes only from the leader. */
-  stand(value: Leader, onChange: (state: LeadershipState) => void): Candidacy;
+  stand(value: Leader, hooks: Pick<LeadershipOptions, 'onChange' | 'isUnrivaled'>): Candidacy;
   close(): Promise<void>;
 }
 
@@ -50,10 +50,16 @@ export function fileState(
     store,
     sealed,
     head: async () => 0, // This process is the only SQLite writer, so it has always seen the latest revision.
-    stand: (_, onChange) => {
+    stand: (_, { onChange }) => {
       const state = { kind: 'leading', term: { key: '', revision: 0 } } as const;
       queueMicrotask(() => onChange(state));
-      return { state, takeOver: async () => true, resign: async () => {}, close: async () => {} };
+      return {
+        state,
+        takeOver: async () => true,
+        support: () => {},
+        resign: async () => {},
+        close: async () => {},
+      };
     },
     close: () => store.close(),
   };
@@ -91,12 +97,13 @@ export async function etcdState(
       store,
       sealed: etcd,
       head: () => etcd.head(),
-      stand: (value, onChange) =>
+      stand: (value, { onChange, ...hooks }) =>
         new Leadership({
           client,
           prefix,
           log,
           value: { ...value },
+          ...hooks,
           onChange: (state) => {
             if (state.kind === 'leading') etcd.fence = state.term;
             onChange(state);

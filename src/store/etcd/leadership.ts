@@ -3,26 +3,13 @@ import type { Scope } from '../../core/scope.ts';
 import { Serial } from '../../core/serial.ts';
 import type { Json } from '../../core/store.ts';
 import { StoreError } from '../../core/store-error.ts';
-import { SYSTEM_CLOCK, systemSchedule, systemScope } from '../../io/system.ts';
+import { SYSTEM_CLOCK, systemScope } from '../../io/system.ts';
 import type { EtcdClient } from './etcd-client.ts';
 import type { Int64, KeyValue } from './etcd-protocol.ts';
+import { LEASE_TTL_MS, LeaseKeepalive, RENEW_MS } from './lease-keepalive.ts';
 
 /** Delay between attempts to read or acquire the leader key while etcd is unavailable. */
 const RETRY_MS = 200;
-
-/**
- * TTL of the leading manager's etcd lease, in seconds. The TTL exceeds etcd's own election time of
- * about 3 s, so the manager stays leader through a Raft election. A longer TTL would delay the
- * failover when the other managers do not detect the leader's failure themselves.
- */
-const TTL_S = 5;
-const LEASE_TTL_MS: number = TTL_S * 1_000;
-/** A short timeout suffices, because the lease soon expires anyway. */
-const REVOKE_TIMEOUT_MS = 2_000;
-/** Interval between renewals of the leader's etcd lease: three per TTL. */
-const RENEW_MS = LEASE_TTL_MS / 3;
-/** Round trips by which a renewal starts earlier, so that the TTL has room for a second attempt. */
-const RENEW_ROUND_TRIPS = 3;
 
 /** Term of one manager as leader. It ends when the leader key is overwritten or deleted. */
 export interface Term {
@@ -49,12 +36,14 @@ export interface LeadershipOptions {
   readonly log: Log;
   /** Called synchronously at each change, so that a deposed leader stops acting at once. */
   readonly onChange: (state: LeadershipState) => void;
+  /** See {@link KeepaliveOptions.isUnrivaled}. If absent, a leader needs every renewal in time. */
+  readonly isUnrivaled?: (timeoutMs: number) => Promise<boolean>;
 }
 
 /**
  * Candidate in a leader election among managers with the same etcd key prefix. The leader is the
- * candidate whose etcd lease is attached to the leader key. The leader steps down when it cannot
- * renew the lease. Fencing blocks writes from a deposed leader that has not noticed yet (see
+ * candidate whose etcd lease is attached to the leader key. The leader steps down when it loses
+ * the lease. Fencing blocks writes from a deposed leader that has not noticed yet (see
  * `EtcdStore.fence`).
  */
 export class Leadership {
@@ -66,6 +55,8 @@ export class Leadership {
   /** Revision of the leader key to swap against: 0 if absent, undefined while one leads. */
   #vacancy: number | undefined;
   #lease: LeaseKeepalive | undefined;
+  /** Lease of the manager that this one follows, and the time at which to renew it next. */
+  #followed: { readonly id: Int64; dueMs: number } | undefined;
   /**
    * IDs of the etcd leases from this manager's earlier attempts to become leader. A delayed write
    * can still attach the leader key to such a lease. The manager then treats the leadership as
@@ -99,6 +90,18 @@ export class Leadership {
   async takeOver(term: Term): Promise<boolean> {
     await this.#take(term.revision);
     return this.#isLeading();
+  }
+
+  /**
+   * Renews the lease of the followed leader, which has just shown that it is alive. A member whose
+   * disk stalls does not pass on the leader's own renewals, or does not receive them.
+   */
+  support(): void {
+    const lease = this.#state.kind === 'following' ? this.#followed : undefined;
+    if (lease === undefined || SYSTEM_CLOCK.nowMs() < lease.dueMs) return;
+    lease.dueMs = SYSTEM_CLOCK.nowMs() + RENEW_MS;
+    // The leader notices by itself if its lease is lost.
+    this.#options.client.renewLease(lease.id, RENEW_MS).catch(() => {});
   }
 
   /**
@@ -162,6 +165,7 @@ export class Leadership {
     this.#vacancy = undefined;
     this.#spentLeases.clear();
     this.#standsBackUntilMs = 0;
+    this.#followed = { id: kv.lease, dueMs: 0 };
     if (isOurs) this.#become({ kind: 'leading', term });
     else this.#become({ kind: 'following', leader: JSON.parse(kv.value.toString()), term });
   }
@@ -214,11 +218,12 @@ export class Leadership {
 
   async #tryToTake(revision: number): Promise<void> {
     if (this.#isLeading()) return;
-    const { client, value } = this.#options;
-    const lease = await LeaseKeepalive.grant(client, () => this.#lost(lease));
+    const { client, value, isUnrivaled = async () => false } = this.#options;
+    const key = Buffer.from(this.#key);
+    const onLost = (): void => this.#lost(lease);
+    const lease = await LeaseKeepalive.grant({ client, key, isUnrivaled, onLost });
     // Remember the lease first, because the watch event may arrive before the write's response.
     this.#lease = lease;
-    const key = Buffer.from(this.#key);
     const text = Buffer.from(JSON.stringify(value));
     const read = { requestRange: { key } };
     try {
@@ -247,73 +252,4 @@ function isClosed(error: unknown): boolean {
 
 function termOf(state: LeadershipState): number | undefined {
   return state.kind === 'none' ? undefined : state.term.revision;
-}
-
-/**
- * Keepalive that renews an etcd lease until the lease is revoked. This host measures the TTL on its
- * monotonic clock, from the moment it sent the last successful renewal. The host therefore
- * considers the lease expired before etcd does.
- */
-class LeaseKeepalive {
-  readonly id: Int64;
-  readonly #client: EtcdClient;
-  readonly #onLost: () => void;
-  #isOver = false;
-  #cancelExpiry: () => void = () => {};
-  #cancelRenewal: () => void = () => {};
-
-  /** Requests a lease and renews it. Calls `onLost` if it expires before it is revoked. */
-  static async grant(client: EtcdClient, onLost: () => void): Promise<LeaseKeepalive> {
-    const sentAtMs = SYSTEM_CLOCK.nowMs();
-    const { ID } = await client.call('Lease/LeaseGrant', { TTL: TTL_S });
-    const lease = new LeaseKeepalive(client, ID, onLost);
-    lease.#renewed(sentAtMs);
-    return lease;
-  }
-
-  private constructor(client: EtcdClient, id: Int64, onLost: () => void) {
-    this.id = id;
-    this.#client = client;
-    this.#onLost = onLost;
-  }
-
-  /** Revokes the lease, which deletes its keys. Resolves also if the request fails. */
-  async end(): Promise<void> {
-    this.#stop();
-    const options = { timeoutMs: REVOKE_TIMEOUT_MS };
-    await this.#client.call('Lease/LeaseRevoke', { ID: this.id }, options).catch(() => {});
-  }
-
-  #stop(): void {
-    this.#isOver = true;
-    this.#cancelExpiry();
-    this.#cancelRenewal();
-  }
-
-  #lose(): void {
-    this.#stop();
-    this.#onLost();
-  }
-
-  #renewed(sentAtMs: number): void {
-    this.#cancelExpiry();
-    this.#cancelExpiry = systemSchedule(sentAtMs + LEASE_TTL_MS, () => this.#lose());
-    this.#renewAfter(sentAtMs);
-  }
-
-  #renewAfter(sentAtMs: number): void {
-    const earlyMs = RENEW_ROUND_TRIPS * this.#client.roundTripMs;
-    const atMs = sentAtMs + Math.max(RETRY_MS, RENEW_MS - earlyMs);
-    this.#cancelRenewal = systemSchedule(atMs, () => void this.#renew());
-  }
-
-  /** Renews the etcd lease once and schedules the next renewal. Never rejects. */
-  async #renew(): Promise<void> {
-    const sentAtMs = SYSTEM_CLOCK.nowMs();
-    const isThere = await this.#client.renewLease(this.id, LEASE_TTL_MS).catch(() => undefined);
-    if (this.#isOver) return;
-    if (isThere === true) this.#renewed(sentAtMs);
-    else if (isThere === false) this.#lose();
-    else this.#renewAfter(sentAtMs);
-  }
 }
