@@ -50,7 +50,8 @@ export async function buildCheckout(checkout: string = ROOT): Promise<string> {
   // cache.
   const folder = `${root}/dist/package`;
   mkdirSync(folder, { recursive: true });
-  cpSync(`${root}/bin`, `${folder}/bin`, { recursive: true });
+  for (const name of ['bin', 'api'])
+    cpSync(`${root}/${name}`, `${folder}/${name}`, { recursive: true });
   cpSync(`${root}/package.json`, `${folder}/package.json`);
   const modules = `${folder}/node_modules`;
   if (!existsSync(modules)) symlinkSync(`${root}/node_modules`, modules);

@@ -1,6 +1,7 @@
 import { DOCKER_SWARM } from '../peers/docker-swarm.ts';
 import type { BenchOptions, Row } from '../rows.ts';
 import { controlLabRowNames, controlLabRows } from './control-lab.ts';
+import { controlLargePeers, controlLargeRowNames, controlLargeRows } from './control-large.ts';
 import { controlLeaderRowNames, controlLeaderRows } from './control-leader.ts';
 import { controlPortsPeers, controlPortsRowNames, controlPortsRows } from './control-ports.ts';
 import { controlScalePeers, controlScaleRowNames, controlScaleRows } from './control-scale.ts';
@@ -14,6 +15,7 @@ const PARTS = [
   { names: rollingUpdateRowNames, rows: rollingUpdateRows, peers: rollingUpdatePeers },
   { names: controlScaleRowNames, rows: controlScaleRows, peers: controlScalePeers },
   { names: controlSizeRowNames, rows: controlSizeRows, peers: controlSizePeers },
+  { names: controlLargeRowNames, rows: controlLargeRows, peers: controlLargePeers },
   { names: controlPortsRowNames, rows: controlPortsRows, peers: controlPortsPeers },
 ];
 
