@@ -14,12 +14,15 @@ import {
   type Site,
   startServers,
   startSite,
+  startSmallSites,
   startTraefik,
   startWeftProxy,
 } from './sites.ts';
 
 const PEER = 'traefik';
 const MANY_ROUTES = 1_000;
+/** Number of services that share the load of `requests-spread`. */
+const SMALL_SITES = 50;
 /** Ranges of a proxy's new connections per request. weft ends a reused one after about 100. */
 const CONNECTIONS = { kept: [0, 0.2], reused: [0.005, 0.2], single: [1, 2] } as const;
 
@@ -41,6 +44,7 @@ const KEPT: Figures<SiteLoad> = {
   memory: ['MB', 'megabytes'],
 };
 const SINGLE: Figures<SiteLoad> = { 'requests-single': ['requests/s', 'requestsPerSecond'] };
+const SPREAD: Figures<SiteLoad> = { 'requests-spread': ['requests/s', 'requestsPerSecond'] };
 const ROUTED: Figures<RoutedLoad> = {
   [`requests-${MANY_ROUTES}`]: ['requests/s', 'requestsPerSecond'],
   [`request-cpu-${MANY_ROUTES}`]: ['µs', 'cpuUs'],
@@ -50,7 +54,7 @@ const ROUTED: Figures<RoutedLoad> = {
 };
 
 export function httpRows(): readonly string[] {
-  return Object.keys({ ...KEPT, ...SINGLE, ...ROUTED });
+  return Object.keys({ ...KEPT, ...SINGLE, ...SPREAD, ...ROUTED });
 }
 
 export function httpPeers(): readonly string[] {
@@ -62,8 +66,13 @@ export async function* benchHttp(
   complain: (text: string, isFailure: boolean) => void,
 ): AsyncGenerator<Row> {
   const isWanted = (name: string) => options.only?.includes(name) ?? true;
-  const report: Report = (side, { requestsPerSecond, p99Ms }) =>
-    complain(`${side}: ${requestsPerSecond.toFixed()} requests/s, p99 ${p99Ms} ms`, false);
+  const report: Report = (side, { requestsPerSecond, p99Ms, connections }) => {
+    const rate = `${requestsPerSecond.toFixed()} requests/s`;
+    complain(
+      `${side}: ${rate}, p99 ${p99Ms} ms, ${connections.toFixed(2)} connections each`,
+      false,
+    );
+  };
   const lab = new Lab();
   try {
     const site = await startSite(new Ground(lab, options.packetThreads));
@@ -71,6 +80,7 @@ export async function* benchHttp(
     await startServers(site.cluster, 'single', ['--balance', 'least-connections']);
     for (const [figures, measure] of [
       [{ ...KEPT, ...SINGLE }, besideTraefik],
+      [SPREAD, withSpreadLoad],
       [ROUTED, withManyRoutes],
     ] as const) {
       if (!Object.keys(figures).some(isWanted)) continue;
@@ -88,8 +98,11 @@ async function besideTraefik(
   { runs, seconds }: BenchOptions,
   report: Report,
 ): Promise<Row[]> {
-  await setRoutes(site, 'single', ['single']);
-  const [weft, traefik] = [await startWeftProxy(site), await startTraefik(site)];
+  await setRoutes(site, 'single', [routeOf('single')]);
+  const [weft, traefik] = [
+    await startWeftProxy(site),
+    await startTraefik(site, { site: site.backends }),
+  ];
   const sides = [
     { name: 'weft', use: 'reused', proxy: weft, host: hostOf('site'), loads: [] as SiteLoad[] },
     { name: PEER, use: 'kept', proxy: traefik, host: hostOf('site'), loads: [] as SiteLoad[] },
@@ -99,7 +112,7 @@ async function besideTraefik(
   for (const { proxy, host } of sides) await untilAnswered(site, proxy.port, host);
   for (let round = 0; round < runs; round++) {
     for (const side of sides) {
-      const load = await loadSite(site, side.proxy, side.host, seconds);
+      const load = await loadSite(site, side.proxy, [side.host], seconds);
       checkReuse(side.name, load, side.use);
       report(side.name, load);
       side.loads.push(load);
@@ -110,6 +123,32 @@ async function besideTraefik(
     ...rowsOf(KEPT, ours.loads, PEER, theirs.loads),
     ...rowsOf(SINGLE, single.loads, PEER, theirs.loads),
   ];
+}
+
+/** Measures quiet routes, which share the load equally. */
+async function withSpreadLoad(
+  site: Site,
+  { runs, seconds }: BenchOptions,
+  report: Report,
+): Promise<Row[]> {
+  const backends = await startSmallSites(site, SMALL_SITES);
+  const hosts = Object.keys(backends).map(hostOf);
+  const sides = [
+    { name: 'spread', proxy: await startWeftProxy(site), loads: [] as SiteLoad[] },
+    { name: PEER, proxy: await startTraefik(site, backends), loads: [] as SiteLoad[] },
+  ] as const;
+  for (const { proxy } of sides)
+    for (const host of hosts) await untilAnswered(site, proxy.port, host);
+  for (let round = 0; round < runs; round++) {
+    for (const { name, proxy, loads } of sides) {
+      const load = await loadSite(site, proxy, hosts, seconds);
+      report(name, load);
+      loads.push(load);
+    }
+  }
+  await site.cluster.manager.weft('service', 'rm', PEER, ...Object.keys(backends));
+  const [ours, theirs] = sides;
+  return rowsOf(SPREAD, ours.loads, PEER, theirs.loads);
 }
 
 async function withManyRoutes(
@@ -138,11 +177,13 @@ async function loadNewProxy(site: Site, routes: number, seconds: number): Promis
   await stopWeftProxy(site);
   // The load goes to the last route, which a scan of the routes would find last.
   const others = Array.from({ length: routes - 1 }, (_, index) => `other${index}`);
-  await setRoutes(site, 'site', [...others, 'site']);
+  await setRoutes(site, 'site', [...others, 'site'].map(routeOf));
   await setRoutes(site, 'single', []);
   const [startMs, proxy] = await timeToAnswer(site, 'site', () => startWeftProxy(site));
-  const load = await loadSite(site, proxy, hostOf('site'), seconds);
-  const [newRouteMs] = await timeToAnswer(site, 'new', () => setRoutes(site, 'single', ['new']));
+  const load = await loadSite(site, proxy, [hostOf('site')], seconds);
+  const [newRouteMs] = await timeToAnswer(site, 'new', () =>
+    setRoutes(site, 'single', [routeOf('new')]),
+  );
   return { ...load, startMs, newRouteMs };
 }
 
@@ -158,8 +199,8 @@ async function timeToAnswer<Result>(
   return [answeredMs - beganMs, result];
 }
 
-async function setRoutes({ cluster }: Site, service: string, names: readonly string[]) {
-  const label = `${HTTP_OPTION.label}=${names.map(routeOf).join(',')}`;
+async function setRoutes({ cluster }: Site, service: string, routes: readonly string[]) {
+  const label = `${HTTP_OPTION.label}=${routes.join(',')}`;
   await cluster.manager.weft('service', 'update', '--detach', '--label-add', label, service);
 }
 

@@ -6,6 +6,17 @@ function wrk.resolve(_, port)
   resolve(os.getenv("PROXY_ADDRESS"), port)
 end
 
+-- With host names as arguments, the requests go to them in turn.
+function init(hosts)
+  if #hosts == 0 then return end
+  local requests, last = {}, 0
+  for at, host in ipairs(hosts) do requests[at] = wrk.format(nil, nil, { Host = host }) end
+  function request()
+    last = last % #requests + 1
+    return requests[last]
+  end
+end
+
 local threads = {}
 function setup(thread)
   table.insert(threads, thread)

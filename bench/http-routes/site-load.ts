@@ -27,20 +27,20 @@ export interface SiteLoad {
 }
 
 /**
- * Sends requests for a host name over kept TLS connections, as fast as the proxy answers.
+ * Sends requests for host names in turn over kept TLS connections, as fast as the proxy answers.
  *
  * @throws {Error} if a request fails, or a response has another status than 200
  */
 export async function loadSite(
   site: Site,
   { port, task: { pid } }: SiteProxy,
-  host: string,
+  hosts: readonly string[],
   seconds: number,
 ): Promise<SiteLoad> {
-  const url = `https://${host}:${port}/`;
-  await runWrk(site, url, WARM_UP_SECONDS);
+  const target = [`https://${hosts[0]}:${port}/`, ...(hosts.length > 1 ? hosts : [])];
+  await runWrk(site, target, WARM_UP_SECONDS);
   const [beforeMs, opened] = [cpuMs(pid), openedConnections(pid)];
-  const { requests, durationUs, p99Us } = await runWrk(site, url, seconds);
+  const { requests, durationUs, p99Us } = await runWrk(site, target, seconds);
   return {
     requestsPerSecond: (requests / durationUs) * 1e6,
     p99Ms: p99Us / 1e3,
@@ -50,15 +50,20 @@ export async function loadSite(
   };
 }
 
-async function runWrk({ cluster, client }: Site, url: string, seconds: number): Promise<WrkReport> {
-  const wrk = ['wrk', '-d', String(seconds), ...MANY_CLIENTS, '-s', SCRIPT, url];
+/** @param target - URL, and the arguments of {@link SCRIPT}. */
+async function runWrk(
+  { cluster, client }: Site,
+  target: readonly string[],
+  seconds: number,
+): Promise<WrkReport> {
+  const wrk = ['wrk', '-d', String(seconds), ...MANY_CLIENTS, '-s', SCRIPT, ...target];
   const command = ['env', `PROXY_ADDRESS=${cluster.manager.host.address}`, ...wrk];
   const { stdout } = await cluster.lab.exec(client, command, (seconds + 20) * 1_000);
   const report = JSON.parse(stdout.slice(stdout.indexOf('{'))) as WrkReport;
   const { failed, requests } = report;
   if (failed === 0 && requests > 0) return report;
   throw new Error(
-    `expected only 200 from ${url}, but got ${requests} responses and ${failed} failures`,
+    `expected only 200 from ${target[0]}, but got ${requests} responses and ${failed} failures`,
   );
 }
 

@@ -9,7 +9,7 @@ import { type PlacedTask, runningTasks } from '../../test/support/lab/services.t
 import { fastPathIsOpen } from '../../test/support/traffic/established-flows.ts';
 import type { Ground } from '../ground.ts';
 import { SERVER_PORT, startHttpServer } from '../http.ts';
-import { startPair } from '../weft.ts';
+import { placeTask, startPair } from '../weft.ts';
 
 export const PROXY_PORT = 443;
 const DOMAIN = 'bench.test';
@@ -25,6 +25,9 @@ export interface Site {
   readonly certificate: string;
   readonly backends: readonly PlacedTask[];
 }
+
+/** Tasks of each service, by the first label of its host name. */
+export type Backends = Readonly<Record<string, readonly PlacedTask[]>>;
 
 /** Global service in front of the site. */
 export interface SiteProxy {
@@ -71,6 +74,19 @@ export async function startServers(
   return tasks;
 }
 
+/** Creates routed services with one nginx each. */
+export async function startSmallSites({ cluster }: Site, count: number): Promise<Backends> {
+  const start = async (name: string, at: number) => {
+    const agent = cluster.agents[at % cluster.agents.length]!;
+    const flags = ['--network', NETWORK, '--http', routeOf(name)];
+    const task = await placeTask(cluster, name, agent, flags);
+    await startHttpServer(cluster.lab, task.netns, [SERVER_PORT], 1);
+    return [name, [task]] as const;
+  };
+  const names = Array.from({ length: count }, (_, at) => `small${at}`);
+  return Object.fromEntries(await Promise.all(names.map(start)));
+}
+
 function makeCertificate(folder: string): string {
   const [chain, key, both] = [`${folder}/site.crt`, `${folder}/site.key`, `${folder}/site.pem`];
   const request = [
@@ -88,12 +104,17 @@ export async function startWeftProxy({ cluster }: Site): Promise<SiteProxy> {
 }
 
 /** Starts Traefik with the tasks' addresses as its servers, as its provider for Swarm sets them. */
-export async function startTraefik({ cluster, certificate, backends }: Site): Promise<SiteProxy> {
-  const servers = backends.map(({ address }) => ({ url: `http://${address}:${SERVER_PORT}` }));
+export async function startTraefik(
+  { cluster, certificate }: Site,
+  backends: Backends,
+): Promise<SiteProxy> {
+  const byName = (make: (name: string, tasks: readonly PlacedTask[]) => object) =>
+    Object.fromEntries(Object.entries(backends).map(([name, tasks]) => [name, make(name, tasks)]));
+  const serverOf = ({ address }: PlacedTask) => ({ url: `http://${address}:${SERVER_PORT}` });
   const settings = {
     http: {
-      routers: { site: { rule: `Host(\`${hostOf('site')}\`)`, service: 'site', tls: {} } },
-      services: { site: { loadBalancer: { servers } } },
+      routers: byName((service) => ({ rule: `Host(\`${hostOf(service)}\`)`, service, tls: {} })),
+      services: byName((_, tasks) => ({ loadBalancer: { servers: tasks.map(serverOf) } })),
     },
     tls: { certificates: [{ certFile: certificate, keyFile: certificate }] },
   };
