@@ -21,7 +21,7 @@ const TIMEOUT_MS = 90_000;
 const route = (name: string): string => `${name}:${SITE_PORT}`;
 
 /**
- * Raises the rate of the secure route far above the threshold of reuse. The proxy answers these
+ * Raises the rate of a proxy and its secure route far above the threshold of reuse. The proxy answers these
  * pipelined requests with a redirect, so even a slow machine reaches that rate.
  */
 async function inflateRate(t: Test, client: SiteClient): Promise<void> {
@@ -77,24 +77,36 @@ test('no change fails a request', {
       await change(t).finally(() => clients.map((one) => one.close()));
       t.same(await load.check(), {}, `none of ${load.sent - before} requests fails`);
     });
+  const isReused = async (url: string) =>
+    (await client.get(url)).headers?.connection !== 'close' || undefined;
   const allRun = async (t: Test, version: string) => {
     for (const reply of await everywhere(PLAIN)) t.has(reply, { version });
   };
 
   await step('a rolling update of a site, whose busy route reuses connections', async (t) => {
-    const isReused = async () => (await client.get(SECURE)).headers?.connection !== 'close';
-    t.notOk(await isReused(), 'a quiet route has one connection per request');
+    t.notOk(await isReused(SECURE), 'a quiet proxy has one connection per request');
     await inflateRate(t, client);
-    await eventually('connections are reused', async () => (await isReused()) || undefined);
+    await eventually('connections are reused', () => isReused(SECURE));
     await update('--env-add', 'VERSION=2', 'shop');
     await allRun(t, '2');
     t.notMatch(agents.map(({ log }) => log).join(), 'still has open connections');
-    await eventually('they are reused again', async () => (await isReused()) || undefined);
+    await eventually('they are reused again', () => isReused(SECURE));
   });
 
-  await step('a new route, and a removed route', async (t) => {
+  await step('a new route of a busy proxy, and a removed route', async (t) => {
+    await inflateRate(t, client);
+    await eventually('the proxy is busy', () => isReused(SECURE));
     await update('--http-add', route('blog.test'), 'blog');
     for (const one of clients) t.has(await one.get('http://blog.test'), { status: 200 });
+    for (let turn = 0; turn < 3; turn++)
+      t.notOk(await isReused('http://blog.test'), 'each of a few requests has its own connection');
+    const burst = () => Promise.all(Array.from({ length: 10 }, () => isReused('http://blog.test')));
+    await eventually('more requests share them', async () => (await burst()).find(Boolean));
+    const [blog] = await runningTasks(cluster, 'blog', 1);
+    await eventually('they end, although the other service stays busy', async () => {
+      const { stdout } = await lab.exec(blog!.netns, ['ss', '-Htn', 'state', 'established']);
+      return stdout === '' || undefined;
+    });
     await update('--http-rm', 'blog.test', 'blog');
     for (const one of clients) t.has(await one.get('http://blog.test'), { status: 404 });
   });

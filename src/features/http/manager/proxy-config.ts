@@ -18,10 +18,12 @@ import {
 } from '../../../protocol/messages/request-counts.ts';
 
 const HEALTH_PATH = '/.well-known/weft/health';
-/** Rate of a route at one proxy above which a service at rest gets reused connections. */
+/** Rate of all routes of one proxy above which a service at rest gets reused connections. */
 const REUSE_REQUESTS_PER_SECOND = 500;
 /** Mean number of requests after which a reused connection ends, so that the mesh chooses again. */
 const REUSE_REQUESTS_MEAN = 100;
+/** Rate at which further connections of a route end, or a quiet route would stay with one task. */
+const CHOICES_PER_SECOND = 5;
 /** Room for about 2,500 failures between two reads of the agent. */
 const FAILURE_RING_BYTES = 131_072;
 
@@ -87,6 +89,8 @@ export function proxyConfig(): string {
 defaults
   mode http
   option idle-close-on-response
+  # The request carries the last ACK of the handshake.
+  option tcp-smart-connect
   # The routing mesh tries other tasks itself, and holds a connection for up to two minutes.
   retries 0
   timeout connect 125s
@@ -137,7 +141,8 @@ frontend web
   http-request set-dst var(txn.route),field(2,:)
   http-request set-dst-port var(txn.route),field(3,:)
   use_backend sticky if { var(txn.route),field(4,:) -m str sticky }
-  use_backend reused if { var(txn.route),field(4,:) -m str reuse } { sc0_http_req_rate gt ${REUSE_REQUESTS_PER_SECOND} }
+  # A client's first request takes no idle connection, so it must not leave one behind.
+  use_backend reused if { var(txn.route),field(4,:) -m str reuse } { fe_req_rate gt ${REUSE_REQUESTS_PER_SECOND} } !{ http_first_req }
   default_backend single
 
   ${responseRules()}
@@ -162,8 +167,14 @@ backend single
 backend reused
   http-reuse safe
   # HAProxy ignores max-reuse for HTTP/1.
-  http-request set-header connection close if { rand(${REUSE_REQUESTS_MEAN}) eq 0 } !{ req.hdr(upgrade) -m found }
-  server vip 0.0.0.0:0 pool-purge-delay 500ms
+  http-request set-var(txn.rate) sc0_http_req_rate
+  acl is-last rand(${REUSE_REQUESTS_MEAN}) eq 0
+  acl is-last rand,mod(txn.rate) lt ${CHOICES_PER_SECOND}
+  http-request set-header connection close if is-last !{ req.hdr(upgrade) -m found }
+  # HAProxy sizes and purges idle connections per server. With one for all VIPs, a busy service
+  # would keep those of a draining one open. The last byte of the VIP selects the server.
+  use-server vip%[var(txn.route),field(2,:),field(4,.)] if TRUE
+  server-template vip 0-255 0.0.0.0:0 pool-purge-delay 500ms
 
 # The routing mesh recognizes a group of clients by the source port.
 backend sticky
