@@ -1,3 +1,5 @@
+import { type Interval, pairedRatio } from './paired-ratio.ts';
+
 /** Number format that keeps the significant digits that {@link row} rounds to. */
 const FIGURES = { maximumFractionDigits: 6 };
 
@@ -54,9 +56,14 @@ export interface Row {
    * `ms`, `s/GB` and `MB`.
    */
   readonly ratio: number;
+  /** Range that holds the true ratio with a confidence of 95 %. Absent without several runs. */
+  readonly interval?: Interval;
 }
 
-/** Builds a result row from the medians of weft's samples and the peer's samples. */
+/**
+ * Builds a result row from the medians of weft's samples and the peer's samples. If the two have
+ * taken turns, the ratio comes from the pairs, in which a slow phase of the machine cancels out.
+ */
 export function row(
   name: string,
   unit: string,
@@ -67,7 +74,11 @@ export function row(
   const value = median(ours);
   const peerValue = median(theirs);
   const ratio = value === peerValue ? 1 : round(value / peerValue);
-  return { name, unit, value: round(value), peer, peerValue: round(peerValue), ratio };
+  const result = { name, unit, value: round(value), peer, peerValue: round(peerValue), ratio };
+  const paired = pairedRatio(ours, theirs);
+  if (paired === undefined) return result;
+  const [low, high] = paired.interval;
+  return { ...result, ratio: round(paired.ratio), interval: [round(low), round(high)] };
 }
 
 /** Returns the median. For an even number of values, returns the lower of the two middle values. */
@@ -87,8 +98,8 @@ export function printRow(row: Row): void {
 
 /** Prints rows as an aligned text table. */
 export function printTable(rows: readonly Row[]): void {
-  const table = [['ROW', 'WEFT', 'PEER', 'ITS FIGURE', 'RATIO'], ...rows.map(cells)];
-  const widths = [0, 1, 2, 3, 4].map((column) =>
+  const table = [['ROW', 'WEFT', 'PEER', 'ITS FIGURE', 'RATIO', 'INTERVAL'], ...rows.map(cells)];
+  const widths = [0, 1, 2, 3, 4, 5].map((column) =>
     Math.max(...table.map((line) => line[column]?.length ?? 0)),
   );
   for (const line of table) {
@@ -103,12 +114,13 @@ export function printTable(rows: readonly Row[]): void {
 
 /** Prints rows as a Markdown table. */
 export function printMarkdown(rows: readonly Row[]): void {
-  console.log('| row | weft | peer | its figure | ratio |\n|---|---|---|---|---|');
+  console.log('| row | weft | peer | its figure | ratio | interval |\n|---|---|---|---|---|---|');
   for (const [name, ...rest] of rows.map(cells))
     console.log(`| \`${name}\` | ${rest.join(' | ')} |`);
 }
 
-function cells({ name, unit, value, peer, peerValue, ratio }: Row): string[] {
+function cells({ name, unit, value, peer, peerValue, ratio, interval }: Row): string[] {
   const figure = (number: number): string => `${number.toLocaleString('en-US', FIGURES)} ${unit}`;
-  return [name, figure(value), peer, figure(peerValue), String(ratio)];
+  const range = interval?.map((bound) => bound.toPrecision(3)).join(' to ') ?? '';
+  return [name, figure(value), peer, figure(peerValue), String(ratio), range];
 }
