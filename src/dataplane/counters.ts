@@ -1,4 +1,4 @@
-/** Reasons for a drop, with one counter each. The order defines the layout in shared memory. */
+/** Reasons for a drop, with one counter each. The recorder keeps their indexes, so add only at the end. */
 export const DROP_REASONS = [
   // Reasons for dropping a frame from a switch port or a VTEP.
   'runt',
@@ -57,6 +57,8 @@ export const DROP_REASONS = [
   'table-full',
   // Reason for dropping the pieces of an encrypted message that lacks one.
   'incomplete-message',
+  // Reason for dropping the DNS queries of a task that floods its node's server.
+  'query-limited',
 ] as const;
 export type DropReason = (typeof DROP_REASONS)[number];
 

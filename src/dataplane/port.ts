@@ -15,6 +15,13 @@ const ERRORS_BURST = 50;
 const NEIGHBOR_ANSWERS_PER_SECOND = 100;
 const NEIGHBOR_ANSWERS_BURST = 200;
 
+/**
+ * Rate limit for DNS queries. The burst is far smaller than the server's socket buffer, which all
+ * tasks of a network share.
+ */
+const QUERIES_PER_SECOND = 20_000;
+const QUERIES_BURST = 2_000;
+
 export interface PortFields {
   /** Assigned by the control thread, and never reused while the data plane runs. */
   readonly id: number;
@@ -58,6 +65,7 @@ export class Port implements PortFields, MacWords {
     NEIGHBOR_ANSWERS_PER_SECOND,
     NEIGHBOR_ANSWERS_BURST,
   );
+  readonly queries: TokenBucket = new TokenBucket(QUERIES_PER_SECOND, QUERIES_BURST);
   #takesTcp: boolean;
   #takesUdp: boolean;
   readonly #address: AddressWords;

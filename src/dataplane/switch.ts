@@ -54,6 +54,7 @@ const NO_FLOW = dropIndex('no-flow');
 const NOT_LOCAL = dropIndex('not-local');
 const UNKNOWN_VTEP = dropIndex('unknown-vtep');
 const TOO_BIG = dropIndex('too-big');
+const QUERY_LIMITED = dropIndex('query-limited');
 const STALE_SYN = dropIndex('stale-syn');
 const MESH_DROPS: Readonly<Record<MeshDrop, number>> = {
   none: NO_BACKEND,
@@ -212,7 +213,7 @@ export class Switch {
     if (this.#usesForeignVip(port)) return this.decision.toNowhere(NO_ROUTE);
     this.#enterMesh(port.scope, needsChecksum);
     mesh.path.fromLocal(this.packet, view, port.scope, needsChecksum, nowMs, verdict);
-    if (verdict.kind === 'pass') return this.#switchFromPort(port);
+    if (verdict.kind === 'pass') return this.#switchFromPort(port, nowMs);
     if (verdict.kind === 'viaVtep') return this.#viaVtep(port.scope);
     return this.#balanced(port.scope);
   }
@@ -389,7 +390,7 @@ export class Switch {
   }
 
   /** Forwards a packet that matches no VIP and no flow: by its MAC, or else by its IP address. */
-  #switchFromPort(port: Port): Decision {
+  #switchFromPort(port: Port, nowMs: number): Decision {
     const { packet } = this;
     const network = this.networks.get(port.scope);
     if (network === undefined) return this.decision.toNowhere(NO_ROUTE);
@@ -408,7 +409,9 @@ export class Switch {
     }
     if (network.isGateway(this.#address)) {
       this.decision.isTracked = false; // Names and the gateway stay reachable under any rules.
-      if (isDnsQuery(packet)) return this.#toHost();
+      if (isDnsQuery(packet)) {
+        return port.queries.take(nowMs) ? this.#toHost() : this.decision.toNowhere(QUERY_LIMITED);
+      }
       const isPing = isEchoRequest(packet) && !packet.isFragment;
       return isPing ? this.#echo() : this.decision.toNowhere(NO_ROUTE);
     }

@@ -7,8 +7,18 @@ import { parseIp } from '../../src/core/net/ip.ts';
 import { PROTO_ICMP, PROTO_UDP, TCP_ACK, TCP_RST, TCP_SYN } from '../../src/core/net/packet.ts';
 import { flowsOf } from '../routing-mesh/meshes.ts';
 import { wrongChecksums } from '../routing-mesh/packets.ts';
-import { type FrameSpec, macOf } from './frames.ts';
-import { BLUE, FAMILIES, type Family, GATEWAY, inFamily, RED, VIPS, World } from './world.ts';
+import { ethernetFrame, type FrameSpec, macOf } from './frames.ts';
+import {
+  BLUE,
+  FAMILIES,
+  type Family,
+  GATEWAY,
+  inFamily,
+  NOW_MS,
+  RED,
+  VIPS,
+  World,
+} from './world.ts';
 
 const ALICE = '240.0.1.11:5000';
 const BOB = '240.0.1.12:80';
@@ -303,5 +313,18 @@ eachFamily('a node sends replies back to the remote host that sent the request',
       'vtep 198.51.100.2:4789/4096: gateway>gateway',
     );
   }
+  t.end();
+});
+
+test("host networks: one task's queries cannot fill the DNS server's socket", (t) => {
+  const world = new World();
+  const passed = (from: 'alice' | 'bob', source: string, nowMs: number): number => {
+    const frame = ethernetFrame({ from: source, to: DNS, ...udp, ...toGateway });
+    const outcomes = Array.from({ length: 2_100 }, () => world.sendBytes(from, frame, nowMs));
+    return outcomes.filter((outcome) => outcome !== 'drop query-limited').length;
+  };
+  t.equal(passed('alice', ALICE, NOW_MS), 2_000);
+  t.equal(passed('bob', BOB, NOW_MS), 2_000, 'another task has its own limit');
+  t.equal(passed('alice', ALICE, NOW_MS + 10), 200);
   t.end();
 });

@@ -2,7 +2,6 @@ import type { FdStore } from '../../io/linux/fd-store.ts';
 import { addressOf, check, close, ftruncate, memfdCreate } from '../../io/linux/ffi.ts';
 import { MFD_CLOEXEC } from '../../io/linux/kernel-constants.ts';
 import { mapDescriptor, releaseMapping } from '../../io/linux/mapped-file.ts';
-import { DROP_REASONS } from '../counters.ts';
 import { LAYOUT } from '../fast-path/bpf/bytecode.ts';
 import { RecordRings, recordSlots } from '../fast-path/bpf/record-rings.ts';
 
@@ -17,10 +16,12 @@ export function monotonicMs(): number {
   return Number(process.hrtime.bigint()) / 1e6;
 }
 
+/** Version of the drop reasons' order, to which records refer. Raise it if a reason moves. */
+const REASONS_VERSION = 46;
+
 /** Names the format of the rings. An agent adopts only rings of its own format. */
 export function recordsFormat(recorderBytes: number): string {
-  // Records refer to drop reasons by index, and a new reason can move the others.
-  return `version ${LAYOUT.mapsVersion}.${DROP_REASONS.length}.${recordSlots(recorderBytes)}`;
+  return `version ${LAYOUT.mapsVersion}.${REASONS_VERSION}.${recordSlots(recorderBytes)}`;
 }
 
 /** Mapping of the recorder's rings. The fd store keeps their memory for the next agent. */
