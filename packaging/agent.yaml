@@ -50,6 +50,9 @@
 # Number of packet threads, from 1 to 8. The default depends on the number of CPU cores. Example:
 #packet-threads: 2
 
+# Real-time priority and locked code for the agent and managed etcd: auto or off.
+#priority: auto
+
 # Drop forwarded packets that no program has asked for: auto, on or off. "auto" drops them if weft
 # has enabled IP forwarding. "off" lets this host be a router.
 #forward-guard: auto

@@ -63,6 +63,8 @@ export interface AgentOptions {
   readonly dataPathPort: number;
   /** Number of packet threads. The default depends on the host's CPU cores. */
   readonly packetThreads?: number;
+  /** Precedence over the host's workloads. With `auto`, the agent takes what the host allows. */
+  readonly priority?: 'auto' | 'off';
   /** False to disable the kernel's UDP segmentation and receive offloads (GSO and GRO). */
   readonly udpSegmentation: boolean;
   /** Dropping of forwarded packets for which no program has asked. Defaults to `auto`. */

@@ -8,6 +8,7 @@ import { collectWhenIdle, limitFreeMemory } from './io/idle-gc.ts';
 import { prepareContainerizedAgent } from './io/linux/containerized-agent.ts';
 import { NETNS_DIRECTORY } from './io/linux/netns.ts';
 import { notifyReady } from './io/linux/service-readiness.ts';
+import { favorAgent } from './io/priority/agent-priority.ts';
 import { holdProgramFiles } from './io/program-files.ts';
 import { ReadyFile } from './io/ready-file.ts';
 import { systemLog } from './io/system.ts';
@@ -23,6 +24,7 @@ const LINGER_MS = 200;
 
 /** Runs an agent until SIGTERM or SIGINT. Throws if the start or an essential component fails. */
 export async function runAgent(options: AgentOptions): Promise<void> {
+  if (options.priority === 'auto') favorAgent();
   holdProgramFiles();
   limitFreeMemory();
   // The packet forwarding threads load their code while the main thread loads the rest of the

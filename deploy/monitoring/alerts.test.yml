@@ -37,6 +37,21 @@ tests:
         exp_samples:
           - {labels: '{alertname="WeftNodeDown", job="weft", node="B", hostname="b", availability="active"}', value: 1}
 
+  - name: starved threads are one alert per agent, and short waits are none
+    interval: 1m
+    input_series:
+      - *up
+      - *leader
+      - {series: 'weft_thread_wait_seconds_total{job="weft", instance="a", thread="control"}', values: 0+30x20 600x40}
+      - {series: 'weft_thread_wait_seconds_total{job="weft", instance="a", thread="packets-0"}', values: 0+20x20 400+5x40}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 9m, exp_samples: []}
+      - expr: *firing
+        eval_time: 16m
+        exp_samples:
+          - {labels: '{alertname="WeftAgentStarved", job="weft", instance="a"}', value: 1}
+      - {expr: *firing, eval_time: 27m, exp_samples: []}
+
   - name: a drained host may be off
     interval: 1m
     input_series:

@@ -61,6 +61,14 @@ groups:
           summary: The agent at {{ $labels.instance }} restarts repeatedly.
           runbook: Read "journalctl -u weft" for the reason of the exits.
 
+      - alert: WeftAgentStarved
+        expr: max by (cluster, job, instance) (rate(weft_thread_wait_seconds_total[5m])) > 0.2
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: The agent at {{ $labels.instance }} waits for a core, which delays new connections and names.
+          runbook: Run "weft doctor". If the host grants priority, find the flood with "weft flows", or add cores.
+
       - alert: WeftNotScraped
         expr: absent(up{job=~"weft.*"})
         for: 5m

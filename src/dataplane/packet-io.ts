@@ -8,6 +8,7 @@ import { clearWakeUp, Epoll } from '../io/linux/epoll.ts';
 import { errno, readAt, sendmmsg, sendmsg, writeAt, writev } from '../io/linux/ffi.ts';
 import { TableFile, type TableFilePlace } from '../io/linux/table-file.ts';
 import { LINUX_SOCKETS, type SendingSockets, VxlanReceiver } from '../io/linux/vxlan-socket.ts';
+import { ALLOWANCES, Governor } from '../io/priority/governor.ts';
 import { monotonicMs } from './capture/capture-memory.ts';
 import type {
   DataPlaneEvent,
@@ -48,6 +49,7 @@ export interface PacketIo {
   tableAt(place: TableFilePlace): Pick<TableFile, 'memory' | 'reserve' | 'release'>;
   /** Returns the low 32 bits of CLOCK_MONOTONIC in microseconds, as the BPF programs read it. */
   readonly nowUs: () => number;
+  readonly priority: Pick<Governor, 'pace'>;
   /** Called in each second that has almost no packets. */
   idle(): void;
   close(): void;
@@ -79,6 +81,7 @@ export function linuxPacketIo({ sockets, vtepAddress, wakeFd, channel }: WorkerS
     },
     tableAt: (place) => new TableFile(place),
     nowUs: () => ((TIME_ORIGIN_MS + performance.now()) * 1000) | 0,
+    priority: new Governor(ALLOWANCES.packets),
     // Forwarding allocates nothing, but commands do.
     idle: () => void collectIfDue(heap, 0),
     close() {

@@ -64,6 +64,12 @@ const IDLE_MS = 1_000;
 const NEWS_MS = 50;
 /** Maximum epoll events per second of an idle loop. Probes and commands cause a few. */
 const IDLE_EVENTS_MAX = 20;
+/**
+ * Time at real-time priority that a completed handshake and a segment of an open connection earn:
+ * more than a small one costs. A flood earns nothing, because its sender waits for no replies.
+ */
+const HANDSHAKE_US = 200;
+const SEGMENT_US = 25;
 /** Interval between retries of a refused `UDP_SEGMENT`. Routes and devices can change. */
 const SEGMENT_RETRY_MS = 600_000;
 /** Maximum consecutive reads from one file descriptor before the loop serves the others. */
@@ -367,6 +373,7 @@ export class PacketLoop {
     const ready = this.#epoll.wait(this.timeoutMs);
     const nowMs = this.#clock.nowMs();
     this.#setLag(this.#lag.turn(toTicks(nowMs), ready > 0));
+    this.#io.priority.pace(nowMs | 0, this.#earnedUs());
     this.#counters.add(WAKEUPS, 1);
     this.#events += ready;
     for (let index = 0; index < ready; index += 1) this.#serve(this.#epoll.token(index), nowMs);
@@ -386,6 +393,11 @@ export class PacketLoop {
     if (this.#lag.isChecking) return 0;
     if (!this.#searchData.isEmpty) return SEARCH_CHECK_MS;
     return this.#fastPath?.expectsNews === true ? NEWS_MS : IDLE_MS;
+  }
+
+  #earnedUs(): number {
+    const { segments, writer } = this.#mesh.tracker;
+    return (Math.imul(writer.handshakes, HANDSHAKE_US) + Math.imul(segments, SEGMENT_US)) | 0;
   }
 
   #setLag(lagTicks: number): void {

@@ -1,5 +1,7 @@
 import { MessageChannel, Worker } from 'node:worker_threads';
 import { WakeUp } from '../io/linux/epoll.ts';
+import { startFavored } from '../io/priority/agent-priority.ts';
+import { PACKET_THREAD_NAME } from '../io/priority/process-threads.ts';
 import { threadEntry } from '../io/program-files.ts';
 import { workerUrl } from '../io/worker-url.ts';
 import type {
@@ -26,7 +28,10 @@ export interface ThreadLink {
 
 /** Link to a new worker, which loads its code at once. */
 export class WorkerLink implements ThreadLink {
-  readonly #worker = new Worker(threadEntry(workerUrl(import.meta.url, './worker')));
+  readonly #worker = startFavored(
+    () =>
+      new Worker(threadEntry(workerUrl(import.meta.url, './worker')), { name: PACKET_THREAD_NAME }),
+  );
   readonly #channel = new MessageChannel();
   readonly #wakeUp = new WakeUp();
   #isStarted = false;

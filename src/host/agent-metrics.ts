@@ -10,6 +10,7 @@ import { addNodeMetrics } from '../node/node-metrics.ts';
 import { latestRenewalAtMs } from '../protocol/pki/certificate-life.ts';
 import { addManagerMetrics } from './manager-metrics.ts';
 import type { MembershipChanges } from './membership-changes.ts';
+import { addThreadMetrics } from './thread-metrics.ts';
 
 type Membership = Pick<
   MembershipChanges,
@@ -28,6 +29,7 @@ export function agentMetrics(membership: Membership, reconciler: Reconciler, hos
   for (const one of FEATURES) one.metrics?.(metrics, () => node()?.features.use(one), parts);
   addManagerMetrics(metrics, membership);
   addHealthMetrics(metrics, membership, reconciler, host);
+  addThreadMetrics(metrics, membership, host.stateDirectory);
   return metrics;
 }
 

@@ -649,3 +649,23 @@ inBothFamilies('datagrams to a closed port become a new flow, and obey new rules
   node.setRules(refusing(7));
   t.equal(send(), 'drop rule');
 });
+
+test('tracking: only completed handshakes and open connections earn priority', (t) => {
+  const node = new Node(4);
+  const { tracker } = node.tracking;
+  const progress = () => [tracker.writer.handshakes, tracker.segments];
+  for (const [there, back, end] of [
+    [UDP, UDP, UDP],
+    [SYN, SYN_ACK, RST],
+  ] as const) {
+    node.send('alice', ALICE, BOB, there);
+    node.send('bob', BOB, ALICE, back);
+    for (let count = 0; count < 3; count += 1) node.send('alice', ALICE, BOB, end);
+  }
+  t.same(progress(), [0, 0], 'neither datagrams nor a SYN flood');
+  node.send('alice', ALICE, REMOTE, SYN);
+  node.send(BLUE, REMOTE, ALICE, SYN_ACK);
+  for (let count = 0; count < 3; count += 1) node.send('alice', ALICE, REMOTE, ACK);
+  t.same(progress(), [1, 2]);
+  t.end();
+});

@@ -13,7 +13,7 @@ import { judge } from './judge.ts';
 import { drawPlan } from './plan.ts';
 import { explain, summarize } from './report.ts';
 
-/** Shell script that keeps one core busy until its parent has exited. */
+/** Shell script that keeps one core busy until its parent has exited. Its own session gives it a task's weight. */
 const BUSY_LOOP = 'while kill -0 $PPID; do :; done';
 
 const flags = readFlags({
@@ -65,7 +65,7 @@ if (flags.judge !== undefined) {
   ];
   if (!canMakeLab()) refuse('Cannot start a fault run: expected root');
   for (let loop = 0; loop < loops; loop++)
-    spawn('sh', ['-c', BUSY_LOOP], { stdio: 'ignore' }).unref();
+    spawn('sh', ['-c', BUSY_LOOP], { stdio: 'ignore', detached: true }).unref();
   if (seeds.length > 1) await runInProcesses(seeds, seconds, jobs);
   else {
     const plan = drawPlan(seeds[0]!, seconds, flags.sites);

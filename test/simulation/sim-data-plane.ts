@@ -237,6 +237,7 @@ class SimThread implements ThreadLink {
         return { memory, reserve() {}, release: (at, bytes) => memory.fill(0, at, at + bytes) };
       },
       nowUs: () => (world.nowMs * 1_000) | 0,
+      priority: { pace() {} },
       idle() {},
       close: () => arena.close(),
     };

@@ -78,6 +78,10 @@ const NETWORK_FLAGS = [
     'Number of packet threads (default: depends on the number of CPU cores)',
   ),
   flag(
+    '--priority <auto|off>',
+    'Real-time priority and locked code for the agent and managed etcd; "off" makes them ordinary programs',
+  ).default('auto'),
+  flag(
     '--forward-guard <auto|on|off>',
     'Drop forwarded packets that no program has asked for; "off" lets this host be a router',
   ).default('auto'),

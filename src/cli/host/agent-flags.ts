@@ -123,6 +123,7 @@ const agentFlags = z.object({
     )
     .transform(Number)
     .optional(),
+  priority: z.enum(['auto', 'off'], { error: 'auto or off' }),
   forwardGuard: z.enum(['auto', 'on', 'off'], { error: 'auto, on or off' }),
   udpSegmentation: z.enum(['auto', 'off'], { error: 'auto or off' }),
   fastPath: z.enum(['auto', 'off'], { error: 'auto or off' }),
@@ -252,6 +253,7 @@ export function toAgentOptions(
     gossipPort: data.gossipPort,
     dataPathPort: data.dataPathPort,
     ...(data.packetThreads === undefined ? {} : { packetThreads: data.packetThreads }),
+    priority: data.priority,
     forwardGuard: data.forwardGuard,
     udpSegmentation: data.udpSegmentation === 'auto',
     fastPath: data.fastPath,

@@ -1,3 +1,5 @@
+import { spinWait } from '../../core/spin-wait.ts';
+
 /** Size of the ring bitmap, as in Linux's WireGuard (drivers/net/wireguard/noise.h). */
 const RING_BITS = 8_192;
 const RING_WORDS = RING_BITS / 32;
@@ -41,7 +43,8 @@ export class ReplayWindow {
   accept(high: number, low: number, count: number): number {
     const lock = this.#start + LOCK;
     let accepted = 0;
-    while (Atomics.compareExchange(this.#words, lock, 0, 1) !== 0);
+    let spins = 0;
+    while (Atomics.compareExchange(this.#words, lock, 0, 1) !== 0) spins = spinWait(spins);
     while (accepted < count && this.#accept(high, (low + accepted) | 0)) accepted += 1;
     Atomics.store(this.#words, lock, 0);
     return accepted;

@@ -211,6 +211,31 @@ export const madvise: Syscall<[address: number, length: number, advice: number]>
   'int madvise(uintptr_t address, size_t length, int advice)',
 );
 
+export const mlock2: Syscall<[address: number, length: number, flags: number]> = declare(
+  'int mlock2(uintptr_t address, size_t length, unsigned int flags)',
+);
+export const munlock: Syscall<[address: number, length: number]> = declare(
+  'int munlock(uintptr_t address, size_t length)',
+);
+
+export const schedGetscheduler: Syscall<[threadId: number]> = declare(
+  'int sched_getscheduler(int pid)',
+);
+const setScheduler: Syscall<[threadId: number, policy: number, parameters: Int32Array]> = declare(
+  'int sched_setscheduler(int pid, int policy, void *param)',
+);
+
+export function schedSetscheduler(threadId: number, policy: number, level: number): number {
+  return setScheduler(threadId, policy, Int32Array.of(level));
+}
+
+/** Number of ioprio_set(2) on this architecture. glibc has no wrapper. */
+const SYS_IOPRIO_SET = process.arch === 'x64' ? 251 : 30;
+
+export function ioprioSet(which: number, who: number, priority: number): number {
+  return syscall3(SYS_IOPRIO_SET, which, who, priority);
+}
+
 export const munmap: Syscall<[address: number, length: number]> = declare(
   'int munmap(uintptr_t address, size_t length)',
 );

@@ -1,12 +1,27 @@
 import { readFileSync, readlinkSync } from 'node:fs';
-import { madvise } from './ffi.ts';
+import { priorityState } from '../priority/real-time.ts';
+import { madvise, mlock2, munlock } from './ffi.ts';
 
 /** Advice value for madvise(2). */
 const MADV_DONTNEED = 4;
+/** Flag of mlock2(2) that locks a page only when it is used. */
+const MLOCK_ONFAULT = 1;
 
 export interface Mapping {
   readonly address: number;
   readonly bytes: number;
+}
+
+/**
+ * Keeps the used pages of the Node binary and its libraries in memory. A host that is short of
+ * memory would evict them, and each thread would then wait for the disk.
+ */
+export function lockProgramPages(): void {
+  const maps = readFileSync('/proc/self/maps', 'utf8');
+  for (const [, start = '', end = ''] of maps.matchAll(/^(\w+)-(\w+) r-[x-]p \S+ \S+ \d+ +\//gm)) {
+    const address = Number.parseInt(start, 16);
+    mlock2(address, Number.parseInt(end, 16) - address, MLOCK_ONFAULT);
+  }
 }
 
 /**
@@ -18,8 +33,10 @@ export interface Mapping {
 export function releaseProgramPages(): void {
   const smaps = readFileSync('/proc/self/smaps', 'utf8');
   for (const { address, bytes } of programMappings(smaps, readlinkSync('/proc/self/exe'))) {
+    munlock(address, bytes);
     madvise(address, bytes, MADV_DONTNEED); // If madvise fails, the pages just stay resident.
   }
+  if (priorityState() !== undefined) lockProgramPages();
 }
 
 /**

@@ -1,6 +1,7 @@
 // Terminating a thread while it loads native code aborts the process, and `process.exit` terminates
 // all threads. A helper thread therefore ends itself, between two messages.
 import { parentPort, Worker, workerData } from 'node:worker_threads';
+import { THREAD_PREFIX } from '../priority/process-threads.ts';
 import { threadEntry } from '../program-files.ts';
 
 interface Running {
@@ -13,9 +14,9 @@ interface Running {
 const running = new Map<Worker, Running>();
 
 /** Starts a thread whose module calls {@link serveMessages}. Its `workerData` includes `data`. */
-export function startThread(url: URL, data?: object): Worker {
+export function startThread(url: URL, data?: object, name = `${THREAD_PREFIX}helper`): Worker {
   const stopping = new Int32Array(new SharedArrayBuffer(4));
-  const worker = new Worker(threadEntry(url), { workerData: { ...data, stopping } });
+  const worker = new Worker(threadEntry(url), { name, workerData: { ...data, stopping } });
   const exited = new Promise((resolve) => worker.once('exit', resolve));
   running.set(worker, { stopping, exited });
   return worker.once('exit', () => running.delete(worker));

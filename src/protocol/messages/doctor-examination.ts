@@ -73,6 +73,8 @@ const hostSchema = lazyObject(() => ({
   missing: list(z.object({ what: text, why: text, fix: text })),
   drops: list(dropSchema),
   conntrack: z.object({ entries: count, limit: count }).optional(),
+  /** Name of the error with which the host refuses real-time priority. */
+  priorityRefusal: text.optional(),
   /** Directories of the agent that cannot take more data. */
   fullDirectories: list(z.object({ path: text, isReadOnly: flag })),
   /** Changes of weft's network state by other programs, in the last minutes. */

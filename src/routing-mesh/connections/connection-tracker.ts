@@ -99,6 +99,8 @@ export class ConnectionTracker {
   rulesVersion = 0;
   /** Number of allowed packets that found no room in the table. */
   untracked = 0;
+  /** Number of segments of open TCP connections that this thread has followed. It wraps. */
+  segments = 0;
   /** Minimum time after which a repeated SYN passes, and leaves a silent backend. */
   synRetryTicks: number = SYN_RETRY_TICKS;
 
@@ -253,6 +255,7 @@ export class ConnectionTracker {
     const mayReopen = state === CLOSED && isFromClient && (status & IS_TCP) === 0;
     if (mayReopen && writer.closedTicks(slot) >= REOPEN_TICKS) return 'unknown';
     table.records.touch(slot, isFromClient, packet.length, table.nowTicks);
+    if (state === ESTABLISHED && tcpFlags !== 0) this.segments = (this.segments + 1) | 0;
     const mayRenew = (status & IS_DOUBTED) !== 0 && (tcpFlags & TCP_SYN) !== 0;
     const isQuiet = state !== CLOSED && !mayRenew;
     if (isQuiet && nextStatus(status, tcpFlags, isFromClient) === status) return 'known';

@@ -12,6 +12,7 @@ import {
   TRIAL_RULE,
 } from './connection-records.ts';
 import {
+  ANSWERED,
   BACKEND_PENDING,
   BRIEF_TICKS,
   CLIENT_FIN,
@@ -107,6 +108,8 @@ export class ConnectionWriter {
   fastPath: RecordEntries | undefined = undefined;
   /** Number of live connections that this thread has evicted. */
   evictions = 0;
+  /** Number of TCP handshakes that this thread has seen complete, on either path. It wraps. */
+  handshakes = 0;
   readonly #records: ConnectionRecords;
   readonly #events: FlowEventRing | undefined;
   /** Ring of the slots whose flows this thread has last ended or refused. */
@@ -217,6 +220,8 @@ export class ConnectionWriter {
     if (next === status) return;
     if (!isLive(next)) this.#end(slot, endOf(status, tcpFlags, isFromClient));
     this.table.setStatus(slot, next);
+    const isOpening = (status & STATE_MASK) === ANSWERED && (next & STATE_MASK) === ESTABLISHED;
+    if (isOpening && tcpFlags !== 0) this.handshakes = (this.handshakes + 1) | 0;
     if ((status & STATE_MASK) === NEW && isLive(next) && (next & STATE_MASK) !== NEW) {
       this.#time(slot, atUs);
       this.opened(slot);

@@ -1,4 +1,5 @@
 import { fenceBeforeWrites, loadAfterReads } from '../../core/memory-order.ts';
+import { spinWait } from '../../core/spin-wait.ts';
 
 /** Maximum number of buckets changed under one lock: for a new flow and those it displaces. */
 const OPEN_SETS_MAX = 64;
@@ -37,8 +38,9 @@ export class FlowLock {
 
   acquire(): void {
     if (!this.isShared) return;
+    let spins = 0;
     while (Atomics.compareExchange(this.#words, this.#lock, 0, 1) !== 0) {
-      while (Atomics.load(this.#words, this.#lock) !== 0);
+      while (Atomics.load(this.#words, this.#lock) !== 0) spins = spinWait(spins);
     }
   }
 
@@ -68,7 +70,9 @@ export class FlowLock {
     if (!this.isShared) return 0;
     const word = this.#versions + set;
     let version = Atomics.load(this.#words, word);
-    while ((version & 1) !== 0) version = Atomics.load(this.#words, word);
+    for (let spins = 0; (version & 1) !== 0; spins = spinWait(spins)) {
+      version = Atomics.load(this.#words, word);
+    }
     return version;
   }
 

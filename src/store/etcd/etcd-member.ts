@@ -217,7 +217,7 @@ export class EtcdMember {
       log.warn({ directory }, 'restarting etcd: its sockets are missing');
       await this.#process.stop();
     }, SOCKETS_INTERVAL_MS).unref();
-    await this.#process.ended(signal);
+    await this.#process.favorUntilEnded(signal);
     clearInterval(timer);
   }
 

@@ -5,6 +5,8 @@ import * as z from 'zod';
 import { type Log, SILENT_LOG } from '../../core/capabilities.ts';
 import { readBootId } from '../../io/disk.ts';
 import { tolerateDamage } from '../../io/file-error.ts';
+import { ALLOWANCES, Governor } from '../../io/priority/governor.ts';
+import { wholeProcess } from '../../io/priority/process-threads.ts';
 import {
   findExecutable,
   isRunning,
@@ -144,12 +146,32 @@ export class MemberProcess {
     return undefined;
   }
 
-  /** Resolves when etcd is not running or `signal` is aborted. */
-  async ended(signal: AbortSignal): Promise<void> {
+  /**
+   * Resolves when etcd is not running or `signal` is aborted. Calls `onRunning` several times per
+   * second until then.
+   */
+  async ended(signal: AbortSignal, onRunning?: (pid: number) => void): Promise<void> {
     const identity = await this.find();
     while (!signal.aborted && identity !== undefined && (await isRunning(identity))) {
+      onRunning?.(identity.pid);
       await delay(LIVENESS_INTERVAL_MS, undefined, { signal }).catch(() => {}); // Ignore an abort.
     }
+  }
+
+  /**
+   * Like {@link ended}, but gives etcd the agent's priority meanwhile. Without an agent that limits
+   * this priority, etcd is an ordinary process.
+   */
+  async favorUntilEnded(signal: AbortSignal): Promise<void> {
+    let governor: Governor | undefined;
+    await this.ended(signal, (pid) => {
+      if (governor === undefined) {
+        governor = new Governor(ALLOWANCES.etcd, wholeProcess(pid));
+        governor.release(); // A killed agent has left etcd its priority.
+      }
+      governor.pace(SYSTEM_CLOCK.nowMs() | 0);
+    });
+    if (signal.aborted) governor?.release();
   }
 
   /** Checks whether the process runs the installed binary, with all of `args`. */

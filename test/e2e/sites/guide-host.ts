@@ -39,7 +39,8 @@ export class GuideHost {
 
   /** Starts the host without an agent. Close it before the lab. */
   static async start(lab: Lab, host: LabHost): Promise<GuideHost> {
-    const isolated = await IsolatedHost.start(lab, host);
+    // A cgroup v1 for the CPU may have no real-time budget, which the doctor would report.
+    const isolated = await IsolatedHost.start(lab, host, 'unified');
     isolated.write('/etc/machine-id', `${uniqueHex(16)}\n`);
     isolated.write('/etc/weft/agent.yaml', '');
     return new GuideHost(isolated);

@@ -60,6 +60,7 @@ export function hostProblems(host: InspectedHost): HostProblem[] {
       command: shellCommand(isReadOnly ? ['findmnt', '-T', path] : ['df', '--output', '-h', path]),
     })),
     ...conntrackProblems(host),
+    ...priorityProblems(host),
     ...changeProblems(host),
   ];
 }
@@ -75,6 +76,13 @@ function conntrackProblems(host: InspectedHost): HostProblem[] {
   const text = `the conntrack table with ${limit} entries is full, so the kernel drops new connections`;
   const command = `sysctl -w net.netfilter.nf_conntrack_max=${limit * 2}`;
   return [{ severity: 'fault', code: 'conntrack-full', text, command }];
+}
+
+function priorityProblems({ priorityRefusal }: InspectedHost): HostProblem[] {
+  if (priorityRefusal === undefined) return [];
+  const text = `the kernel refuses real-time priority (${priorityRefusal}), so new connections and names wait for busy workloads; allow it, or set "priority: off"`;
+  const command = 'grep RT_GROUP_SCHED /boot/config-*';
+  return [{ severity: 'warning', code: 'priority-refused', text, command }];
 }
 
 /** Describes the latest change of weft's network state. One flush causes many differences. */

@@ -7,6 +7,7 @@ import { readBootId } from '../../../io/disk.ts';
 import { findClaimants } from '../../../io/linux/address-claims.ts';
 import { missingPrerequisites } from '../../../io/linux/prerequisites.ts';
 import { readOwnSysctl } from '../../../io/linux/sysctls.ts';
+import { priorityState } from '../../../io/priority/real-time.ts';
 import { readInterfaces } from '../../../io/routing/kernel-tables.ts';
 import { flowFileProblem } from '../../../node/files/flow-file.ts';
 import { HOST_DEVICE } from '../../../node/host-network/host-interface.ts';
@@ -67,6 +68,7 @@ export async function inspectHost(
     missing,
     drops: drops.slice(0, ITEMS_MAX),
     conntrack: conntrackUsage(),
+    priorityRefusal: priorityState()?.refusal,
     fullDirectories: [...state, ...run],
     changes: (await reconciler.recentDifferences()).slice(0, ITEMS_MAX),
     failedRepairs: reconciler.failures,

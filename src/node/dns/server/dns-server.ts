@@ -5,6 +5,8 @@ import type { ZoneChange, ZoneNetwork, ZoneNode } from '../../../dns/zone.ts';
 import { ZoneDiffer } from '../../../dns/zone-differ.ts';
 import { RESOLV_CONF_PATHS, type ResolvConfPaths } from '../../../io/host-resolvers.ts';
 import { close, mallocTrim, onceReadable } from '../../../io/linux/ffi.ts';
+import { startFavored } from '../../../io/priority/agent-priority.ts';
+import { DNS_THREAD_NAME } from '../../../io/priority/process-threads.ts';
 import { startThread, stopThread } from '../../../io/threads/helper-threads.ts';
 import { workerUrl } from '../../../io/worker-url.ts';
 import type { DnsCommand, DnsEvent, DnsWorkerData, ForwardOptions } from './dns-commands.ts';
@@ -176,7 +178,8 @@ export class DnsServer {
       counters: this.#counters.memory,
       resolvConfPaths: this.#resolvConfPaths,
     };
-    const worker = startThread(workerUrl(import.meta.url, './dns-worker'), data);
+    const entry = workerUrl(import.meta.url, './dns-worker');
+    const worker = startFavored(() => startThread(entry, data, DNS_THREAD_NAME));
     worker.unref();
     worker.on('message', (event: DnsEvent) => {
       if ('tasksOf' in event) this.onTasks(event.tasksOf);

@@ -36,6 +36,7 @@ export interface DnsServiceDeps {
   readonly random: Random;
   readonly counters: DnsCounters;
   readonly resolvConfPaths: ResolvConfPaths;
+  readonly onQuery?: () => void;
   readonly report: (event: DnsEvent) => void;
 }
 
@@ -100,7 +101,8 @@ export class DnsService implements ListenerDelegate, UpstreamDelegate {
   }
 
   message(bytes: Uint8Array, from: Incoming): void {
-    const { counters } = this.#deps;
+    const { counters, onQuery } = this.#deps;
+    onQuery?.();
     counters.add(from.transport === 'udp' ? 'queries_udp' : 'queries_tcp');
     this.#react(this.#responder.react(bytes, this.#senderOf(from)), from);
   }

@@ -3,6 +3,7 @@ import { flushCompileCache } from 'node:module';
 import { parentPort, workerData } from 'node:worker_threads';
 import type { Clock, Random } from '../../../core/capabilities.ts';
 import { collectGarbageWhenIdle } from '../../../io/idle-gc.ts';
+import { ALLOWANCES, Governor } from '../../../io/priority/governor.ts';
 import { serveMessages } from '../../../io/threads/helper-threads.ts';
 import type { DnsCommand, DnsEvent, DnsWorkerData } from './dns-commands.ts';
 import { DnsCounters } from './dns-counters.ts';
@@ -16,16 +17,21 @@ const random: Random = {
   bytes: (length) => new Uint8Array(randomBytes(length)),
 };
 
+const governor = new Governor(ALLOWANCES.dns);
+const pace = (): void => governor.pace(clock.nowMs() | 0);
+
 const data = workerData as DnsWorkerData;
 const service = new DnsService({
   clock,
   random,
   resolvConfPaths: data.resolvConfPaths,
   counters: new DnsCounters(data.counters),
+  onQuery: pace,
   report: (event: DnsEvent) => parentPort?.postMessage(event),
 });
 serveMessages((commands: readonly DnsCommand[]) => {
   for (const command of commands) service.apply(command);
+  pace();
 });
 flushCompileCache();
 collectGarbageWhenIdle(() => {}); // Updating a large DNS zone leaves much heap garbage.

@@ -324,6 +324,12 @@ const CASES: readonly (readonly [string, number, Deviations, ...string[]])[] = [
     'conntrack-full host2: 1000 entries',
   ],
   [
+    'a host that refuses real-time priority',
+    2,
+    { host: (host) => host === 2 && { priorityRefusal: 'EPERM' } },
+    'priority-refused host2: (EPERM)',
+  ],
+  [
     'a full disk',
     2,
     {

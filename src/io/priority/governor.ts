@@ -1,0 +1,99 @@
+import { availableParallelism } from 'node:os';
+import { type BudgetLimits, CpuBudget } from '../../core/cpu-budget.ts';
+import { addressOf, clockGettime } from '../linux/ffi.ts';
+import { isRealTime, ORDINARY, priorityState, setLevel, THIS_THREAD } from './real-time.ts';
+
+/** Clock of the calling thread's CPU time (linux/time.h). */
+const CLOCK_THREAD_CPUTIME_ID = 3;
+/** Minimum interval between two readings of a CPU clock. */
+const INTERVAL_MS = 10;
+
+/** Divisor of all shares. A single core must leave more to the host. */
+const DIVISOR = availableParallelism() === 1 ? 2 : 1;
+
+/** Real-time priority of one kind of work, and its limit. */
+export interface Allowance extends BudgetLimits {
+  /** Real-time level. A higher level preempts a lower one. */
+  readonly level: number;
+}
+
+/** The levels lie below those of the kernel's threads, and of typical real-time programs. */
+export const ALLOWANCES: Readonly<Record<'packets' | 'dns' | 'control' | 'etcd', Allowance>> = {
+  packets: { level: 3, percent: 10 / DIVISOR, percentMax: 80 / DIVISOR, burstMs: 100 },
+  dns: { level: 2, percent: 30 / DIVISOR, burstMs: 200 },
+  control: { level: 1, percent: 50 / DIVISOR, burstMs: 2_000 },
+  etcd: { level: 1, percent: 50 / DIVISOR, burstMs: 1_000 },
+};
+
+/** Threads that share one allowance. */
+export interface ThreadGroup {
+  /** ID of the clock that shows their CPU time. By default, that of the calling thread. */
+  readonly clock?: number;
+  /** Lists the IDs of the threads. By default, the calling thread. */
+  readonly list?: () => readonly number[];
+  /** True if their new threads keep the level. They must then start no process. */
+  readonly isInherited?: boolean;
+}
+
+/**
+ * Keeps threads at real-time priority while their allowance lasts. Beyond it, they compete like any
+ * other program, so that no load can make them starve the host. Does nothing unless the agent asks
+ * for priority.
+ */
+export class Governor {
+  /** Name of the error with which the host has refused the latest promotion. */
+  refusal: string | undefined;
+  readonly #allowance: Allowance;
+  readonly #group: ThreadGroup;
+  readonly #isOn = priorityState() !== undefined;
+  /** A `struct timespec`. Its own buffer keeps it outside V8's moving heap. */
+  readonly #time = new Int32Array(new ArrayBuffer(16));
+  readonly #timeAddress = addressOf(new Uint8Array(this.#time.buffer));
+  #budget: CpuBudget | undefined;
+  #lastMs = 0;
+  #isPromoted = false;
+
+  constructor(allowance: Allowance, group: ThreadGroup = {}) {
+    this.#allowance = allowance;
+    this.#group = group;
+  }
+
+  /**
+   * Promotes or demotes the threads. Allocates nothing unless it does so.
+   *
+   * @param nowMs - Time as a 32-bit integer, which may wrap.
+   * @param earnedUs - Sum of the CPU time that the work has earned beyond its share, likewise.
+   */
+  pace(nowMs: number, earnedUs = 0): void {
+    if (!this.#isOn) return;
+    if (this.#budget !== undefined && (nowMs - this.#lastMs) >>> 0 < INTERVAL_MS) return;
+    this.#lastMs = nowMs;
+    const usedUs = this.#usedUs();
+    this.#budget ??= new CpuBudget(this.#allowance, nowMs, usedUs);
+    const isWithin = this.#budget.update(nowMs, usedUs, earnedUs);
+    if (isWithin !== this.#isPromoted) this.#set(isWithin);
+  }
+
+  /** Makes the threads ordinary, also if an earlier agent has promoted them. */
+  release(): void {
+    if (this.#threads().some(isRealTime)) this.#set(false);
+  }
+
+  #set(isPromoted: boolean): void {
+    this.#isPromoted = isPromoted;
+    const level = isPromoted ? this.#allowance.level : ORDINARY;
+    // The caller comes first in a list. If it were demoted first, it would wait for a core.
+    const threads = isPromoted ? this.#threads() : this.#threads().toReversed();
+    const [first] = threads.map((id) => setLevel(id, level, this.#group.isInherited));
+    if (isPromoted) this.refusal = first;
+  }
+
+  #threads(): readonly number[] {
+    return this.#group.list?.() ?? [THIS_THREAD];
+  }
+
+  #usedUs(): number {
+    clockGettime(this.#group.clock ?? CLOCK_THREAD_CPUTIME_ID, this.#timeAddress);
+    return (Math.imul(this.#time[0] ?? 0, 1_000_000) + (this.#time[2] ?? 0) / 1_000) | 0;
+  }
+}
