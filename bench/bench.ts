@@ -5,6 +5,7 @@
 // 1 if a measurement failed.
 import { parseArgs } from 'node:util';
 import { balancePeers, balanceRows, benchBalance } from './balance.ts';
+import { benchBusy, busyPeers, busyRows } from './busy/busy.ts';
 import { benchCluster, clusterPeers, clusterRows } from './cluster/cluster.ts';
 import { benchControl, controlPeers, controlRows } from './control/control.ts';
 import { benchDataPlane, dataPlanePeers, dataPlaneRows } from './data-plane/data-plane.ts';
@@ -21,7 +22,7 @@ import { printMarkdown, printRow, printTable } from './rows.ts';
 import { benchStart, startPeers, startRows } from './start-time.ts';
 import { benchTables, tablePeers, tableRows } from './tables.ts';
 
-const USAGE = `npm run bench -- dataplane|tables|gossip|control|cluster|docker|dns|failover|start|visibility|balance|http [FLAG…]
+const USAGE = `npm run bench -- dataplane|busy|tables|gossip|control|cluster|docker|dns|failover|start|visibility|balance|http [FLAG…]
 
   --seconds N         length of one throughput run (3)
   --runs N            runs of each measurement; rows show the median (5)
@@ -42,6 +43,7 @@ const USAGE = `npm run bench -- dataplane|tables|gossip|control|cluster|docker|d
 
 const AREAS = {
   dataplane: { bench: benchDataPlane, rows: dataPlaneRows, peers: dataPlanePeers },
+  busy: { bench: benchBusy, rows: busyRows, peers: busyPeers },
   gossip: { bench: benchGossip, rows: gossipRows, peers: gossipPeers },
   tables: { bench: benchTables, rows: tableRows, peers: tablePeers },
   control: { bench: benchControl, rows: controlRows, peers: controlPeers },

@@ -16,6 +16,12 @@ export interface Path {
   readonly agents?: readonly LabAgent[];
   /** Path between two other tasks on the same two hosts. */
   readonly bystanders?: Path;
+  /** DNS server of the sender, and a name that it resolves. */
+  readonly resolver?: { readonly address: string; readonly name: string };
+  /** Words that precede the command of an HTTP client. */
+  readonly launcher?: readonly string[];
+  /** Runs `traffic` beside the programs that compete with the path. */
+  readonly beside?: <Result>(traffic: () => Promise<Result>) => Promise<Result>;
   /**
    * Runs `traffic` and checks that its packets took the intended route.
    *

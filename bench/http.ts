@@ -119,7 +119,7 @@ async function requestRate(
 ): Promise<number> {
   // With half of its ports in TIME-WAIT, a client's `connect` takes milliseconds on any path.
   await lab.exec(path.from, ['sysctl', '-qw', 'net.ipv4.tcp_max_tw_buckets=4096']);
-  const command = ['wrk', '-d', String(seconds), ...flags, urlOf(path)];
+  const command = [...(path.launcher ?? []), 'wrk', '-d', String(seconds), ...flags, urlOf(path)];
   const { stdout } = await lab.exec(path.from, command, (seconds + 20) * 1_000);
   const [failures] = /(Socket errors|Non-2xx).*/.exec(stdout) ?? [];
   if (failures !== undefined) throw new Error(`wrk reports failed requests: ${failures}`);

@@ -14,8 +14,9 @@ export interface Pair {
 }
 
 interface PairOptions {
-  /** Returns the path of the program. By default, the program of this checkout. */
-  readonly build?: (ground: Ground) => Promise<string>;
+  /** Returns the path of the program, or its command. By default, the program of this checkout. */
+  readonly build?: (ground: Ground) => Promise<string | readonly string[]>;
+  readonly agentFlags?: Readonly<Record<string, string>>;
   readonly initFlags?: readonly string[];
 }
 
@@ -125,13 +126,13 @@ export async function startPair(
   ground: Ground,
   name: string,
   advertised: (host: DualStackHost) => string,
-  { build = buildPackage, initFlags = [] }: PairOptions = {},
+  { build = buildPackage, agentFlags, initFlags = [] }: PairOptions = {},
 ): Promise<Cluster> {
   const { lab } = ground;
   const hosts = [ground.addHost(`${name}-a`), ground.addHost(`${name}-b`)] as const;
   const program = await ground.once(build);
-  const manager = new LabAgent(lab, hosts[0], program);
-  const worker = new LabAgent(lab, hosts[1], program);
+  const manager = new LabAgent(lab, hosts[0], program, agentFlags);
+  const worker = new LabAgent(lab, hosts[1], program, agentFlags);
   await Promise.all([manager.start(ground.agentFlags), worker.start(ground.agentFlags)]);
   await manager.weft('init', '--advertise-addr', advertised(hosts[0]), ...initFlags);
   const { stdout } = await manager.weft('join-token', '-q', 'worker');

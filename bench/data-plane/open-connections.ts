@@ -1,11 +1,9 @@
 // Measurements with thousands of connections that stay open.
-import { execFileSync } from 'node:child_process';
-import { existsSync } from 'node:fs';
 import { createInterface } from 'node:readline';
 import { text } from 'node:stream/consumers';
 import { setTimeout as delay } from 'node:timers/promises';
-import { fileURLToPath } from 'node:url';
 import type { Lab, LabHost } from '../../test/support/lab/lab.ts';
+import { compiled } from '../c-program.ts';
 import { fastPathShare, watchTask } from '../fast-path-check.ts';
 import type { Ground, Path } from '../ground.ts';
 import { SERVER_PORT, startHttpServer } from '../http.ts';
@@ -13,8 +11,6 @@ import type { Measurement } from '../measurements.ts';
 import { type BenchOptions, type Row, row } from '../rows.ts';
 import { publishingTasks } from '../weft.ts';
 import { vipOfPublishing } from './published-port.ts';
-
-const CLIENT_SOURCE = fileURLToPath(new URL('./http-client.c', import.meta.url));
 
 const STORM_CONNECTIONS = 8_000;
 /** Number of the connections that carry the measured requests, and of the idle ones beside them. */
@@ -110,8 +106,7 @@ interface Client {
 
 /** @throws {Error} if a connection cannot be opened. The client's functions throw without an answer. */
 async function connect(lab: Lab, path: Path, count: number, opening: number): Promise<Client> {
-  const program = `${lab.folder}/http-client`;
-  if (!existsSync(program)) execFileSync('gcc', ['-O2', '-o', program, CLIENT_SOURCE]);
+  const program = compiled(lab, new URL('./http-client.c', import.meta.url));
   const { from, address, port = SERVER_PORT } = path;
   const child = lab.spawn(from, [program, address, `${port}`, `${count}`, `${opening}`]);
   const complaint = text(child.stderr!);

@@ -81,7 +81,9 @@ export class SuiteRunner {
       if ((await this.#path(side, suite)) !== undefined) samples.set(side, []);
     }
     for (let run = 0; run < this.#options.runs && samples.has(suite.ours); run += 1) {
-      for (const side of samples.keys()) {
+      // The order alternates, so that neither a drift nor a predecessor favors one side.
+      const order = run % 2 === 0 ? [...samples.keys()] : [...samples.keys()].reverse();
+      for (const side of order) {
         const sample = await this.#sample(side, suite, measurement);
         if (sample === undefined) samples.delete(side);
         else samples.get(side)?.push(sample);
@@ -140,7 +142,8 @@ export class SuiteRunner {
   ): Promise<readonly number[] | undefined> {
     const path = this.#paths.get(side);
     if (path === undefined) return undefined;
-    const run = () => measurement.run(this.#ground.lab, path, this.#options.seconds);
+    const measure = () => measurement.run(this.#ground.lab, path, this.#options.seconds);
+    const run = () => path.beside?.(measure) ?? measure();
     try {
       return await (path.check === undefined || measurement.hasShortFlows
         ? run()
