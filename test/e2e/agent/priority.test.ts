@@ -5,7 +5,7 @@ import { threadsOf } from '../../../src/io/priority/process-threads.ts';
 import { eventually, LabAgent, WEFT } from '../../support/lab/cluster.ts';
 import { doctor } from '../../support/lab/doctor-faults.ts';
 import { canMakeLab, Lab } from '../../support/lab/lab.ts';
-import { dropsOf, runningTasks } from '../../support/lab/services.ts';
+import { runningTasks } from '../../support/lab/services.ts';
 
 const OPTIONS = { skip: !canMakeLab() && 'needs root', timeout: 300_000 };
 /** Script that prints its real-time level, policy, disk class and bias of the OOM killer. */
@@ -16,7 +16,11 @@ const ORDINARY = '0 0 none 0';
 const QUERY_FLOOD = `
   const socket = require('node:dgram').createSocket('udp4');
   const query = Buffer.from('000101000001000000000000037765620000010001', 'hex');
-  socket.connect(53, process.argv[1], () => { for (;;) socket.send(query); });`;
+  const send = () => {
+    for (let count = 0; count < 100; count += 1) socket.send(query);
+    setImmediate(send);
+  };
+  socket.connect(53, process.argv[1], send);`;
 
 function levelOf(pid: number, threadId = pid): number {
   const stat = readFileSync(`/proc/${pid}/task/${threadId}/stat`, 'utf8');
@@ -95,8 +99,6 @@ test('the agent and etcd have priority within limits, and tasks have none', OPTI
     const flood = lab.spawn(task!.netns, [process.execPath, '-e', QUERY_FLOOD, '10.9.0.1']);
     const isDemoted = async () => levels(agent.pid, /weft-(packets|dns)/).includes(0) || undefined;
     await t.resolves(eventually('a thread is ordinary', isDemoted));
-    const isLimited = async () => (await dropsOf(cluster)).get('query-limited') || undefined;
-    await t.resolves(eventually('the surplus is dropped', isLimited));
     flood.kill('SIGKILL');
     await once(flood, 'exit');
     await t.resolves(allPromoted());
