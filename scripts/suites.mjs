@@ -72,7 +72,7 @@ const SLOW_FILES = [
   'manager/events',
   'manager/api/{api-swarm,openapi,wrong-input}',
   'manager/objects/{gossip-keys,leases-model,service-access,task-templates}',
-  'manager/orchestration/{canary,node-faults,orchestration,rolling-update,unchanged-services}',
+  'manager/orchestration/{canary,node-faults,orchestration,rolling-update,incremental-pass}',
   'manager/orchestration/{update-model,volume-reports,volumes}',
   'manager/spec/accepted-settings',
   'node/{node-lifecycle,node-wiring}',

@@ -167,9 +167,13 @@ export function allocateAddress(
     recentlyReleased: pool.recentlyReleased.filter((released) => released !== address),
     allocations: pool.allocations.toSpliced(index, 0, allocation),
   };
+  return { pool: next, ...pairOf(pool, address) };
+}
+
+/** Returns an address as text, with its IPv6 address on a dual-stack network. */
+export function pairOf(pool: PoolState, address: Ipv4): AddressPair {
   const { ipv6 } = pool;
   return {
-    pool: next,
     address: formatIpv4(address),
     ...(ipv6 && { address6: pairedAddress(ipv6, parseCidr(pool.subnet), address) }),
   };
@@ -187,12 +191,12 @@ export function releaseAddress(pool: PoolState, address: string): PoolState {
   if (allocation?.[0] !== value || !isReleasable(allocation)) {
     throw new IpamError({ code: 'ADDRESS_NOT_ALLOCATED', address, subnet: pool.subnet });
   }
-  return release(pool, (candidate) => candidate === allocation);
+  return releaseWhere(pool, (candidate) => candidate === allocation);
 }
 
 /** Releases all addresses of a holder. Returns `pool` unchanged if there are none. */
 export function releaseHolder(pool: PoolState, holder: string): PoolState {
-  return release(pool, (candidate) => isReleasable(candidate) && candidate[2] === holder);
+  return releaseWhere(pool, (candidate) => isReleasable(candidate) && candidate[2] === holder);
 }
 
 /** Advances the start of the next search by a `share`, from 0 to 1, of the IP range. */
@@ -268,7 +272,8 @@ function parseRequested(text: string, subnet: Ipv4Cidr): Ipv4 {
   return address;
 }
 
-function release(
+/** Releases the selected addresses. Returns `pool` unchanged if there are none. */
+export function releaseWhere(
   pool: PoolState,
   isReleased: (allocation: AddressAllocation) => boolean,
 ): PoolState {
@@ -288,7 +293,7 @@ function release(
   };
 }
 
-function isReleasable(allocation: AddressAllocation): boolean {
+export function isReleasable(allocation: AddressAllocation): boolean {
   return allocation[1] !== 'gateway' && allocation[1] !== 'aux';
 }
 

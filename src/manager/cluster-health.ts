@@ -1,5 +1,4 @@
 import { increment } from '../core/collections.ts';
-import type { StoreEvent } from '../core/store.ts';
 import type { NodeState, TaskState } from '../protocol/docker/docker-api.ts';
 import { isJob } from '../protocol/docker/service-spec.ts';
 import { TASK_STATES } from '../protocol/reported-states.ts';
@@ -7,9 +6,10 @@ import { serviceStatus } from './api/service-object.ts';
 import { poolUsage } from './objects/addresses.ts';
 import { discoveredCounts } from './objects/discovered-rules.ts';
 import { membersOf } from './state/cluster.ts';
-import type { ClusterState } from './state/cluster-state.ts';
+import type { ClusterState, RecordChange } from './state/cluster-state.ts';
 import type { ManagerContext } from './state/manager-context.ts';
-import { GOSSIP_KEYS_KEY, tableOfKey } from './state/record-keys.ts';
+import { TASKS_BY_STATE } from './state/record-indexes.ts';
+import { GOSSIP_KEYS_KEY } from './state/record-keys.ts';
 import type { NodeRecord, ServiceRecord, TaskRecord } from './state/records.ts';
 import { isLive } from './state/task-states.ts';
 
@@ -33,9 +33,7 @@ export class ClusterHealth {
 
   constructor({ state, scope }: ManagerContext) {
     this.#state = state;
-    state.subscribe((changes) => {
-      for (const change of changes) this.#count(change);
-    }, scope.signal);
+    state.follow((change) => this.#note(change), scope.signal);
   }
 
   services(): readonly ServiceHealth[] {
@@ -67,24 +65,12 @@ export class ClusterHealth {
     ).length;
   }
 
-  #count(change: StoreEvent): void {
-    if (change.kind !== 'put') {
-      if (tableOfKey(change.key) === 'services') this.#forgetRemovedServices();
-      return;
-    }
-    if (tableOfKey(change.entry.key) !== 'tasks') return;
-    // The casts are safe: a key's prefix determines the type of its value.
-    const task = change.entry.value as unknown as TaskRecord;
-    const before = change.previous?.value as unknown as TaskRecord | undefined;
-    if (task.isOneOff || !hasFailed(task) || (before !== undefined && hasFailed(before))) return;
-    if (this.#state.find('services', task.serviceId) === undefined) return;
-    increment(this.#failures, task.serviceId);
-  }
-
-  #forgetRemovedServices(): void {
-    for (const id of this.#failures.keys()) {
-      if (this.#state.find('services', id) === undefined) this.#failures.delete(id);
-    }
+  #note({ table, id, before, after }: RecordChange): void {
+    if (table === 'services' && after === undefined) this.#failures.delete(id);
+    if (table !== 'tasks' || after === undefined) return;
+    if (after.isOneOff || !hasFailed(after) || (before !== undefined && hasFailed(before))) return;
+    if (this.#state.find('services', after.serviceId) === undefined) return;
+    increment(this.#failures, after.serviceId);
   }
 }
 
@@ -109,8 +95,9 @@ export interface ManagerSnapshot {
 
 /** Includes the task and node states whose count is zero. */
 export function snapshotOf(state: ClusterState, nowMs: number): ManagerSnapshot {
-  const tasksByState = new Map<TaskState, number>(TASK_STATES.map((name) => [name, 0]));
-  for (const { status } of state.all('tasks')) increment(tasksByState, status.state);
+  const tasksByState = new Map(
+    TASK_STATES.map((name) => [name, state.count(TASKS_BY_STATE, name)]),
+  );
   const nodesByState = new Map<NodeState, number>([
     ['unknown', 0],
     ['ready', 0],

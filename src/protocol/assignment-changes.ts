@@ -49,7 +49,7 @@ export function completeSet(assignments: Assignments): AssignmentSet {
     const value = valueOrUnset(assignments, name);
     if (!isSameJson(value, ASSIGNMENT_FIELDS[name].unset)) set[name] = value;
   }
-  for (const name of ITEMS) set[name] = [...assignments[name].values()];
+  for (const name of ITEMS) set[name] = listOf(assignments[name]);
   for (const name of ONCE)
     set[name] = [...assignments[name].values()].flatMap((item) => item() ?? []);
   return set as AssignmentSet;
@@ -74,6 +74,7 @@ export function changeBetween(
     if (after[name] !== undefined && !isSameJson(before[name], after[name]))
       change[name] = after[name];
   for (const name of ONCE) {
+    if (before[name] === after[name]) continue;
     const added = [...after[name]].flatMap(([id, item]) =>
       before[name].has(id) ? [] : (item() ?? []),
     );
@@ -81,8 +82,7 @@ export function changeBetween(
   }
   let isSame = Object.keys(change).length === 0;
   for (const name of ITEMS) {
-    const items = changedItems(before[name], after[name]);
-    const removed = removedIds(before[name], after[name]);
+    const { items, removed } = differenceOf(before[name], after[name]);
     change[name] = items;
     change[ASSIGNMENT_FIELDS[name].removed] = removed;
     isSame &&= items.length + removed.length === 0;
@@ -138,15 +138,31 @@ function valueOrUnset(assignments: Assignments, name: FieldName<'changed'>): unk
 
 type Index = ReadonlyMap<string, unknown>;
 
-function changedItems(before: Index, after: Index): unknown[] {
-  const items: unknown[] = [];
-  if (before === after) return items;
-  for (const [id, item] of after) if (!isSameJson(before.get(id), item)) items.push(item);
-  return items;
+interface Difference {
+  readonly items: readonly unknown[];
+  readonly removed: readonly string[];
 }
 
-function removedIds(before: Index, after: Index): string[] {
-  return before === after ? [] : [...before.keys()].filter((id) => !after.has(id));
+const NO_DIFFERENCE: Difference = { items: [], removed: [] };
+/** Caches for the immutable indexes that all sessions share, so that only the first one pays. */
+const LISTS = new WeakMap<Index, readonly unknown[]>();
+const DIFFERENCES = new WeakMap<Index, WeakMap<Index, Difference>>();
+
+function listOf(index: Index): readonly unknown[] {
+  const list = LISTS.get(index) ?? [...index.values()];
+  LISTS.set(index, list);
+  return list;
+}
+
+function differenceOf(before: Index, after: Index): Difference {
+  if (before === after) return NO_DIFFERENCE;
+  const known = DIFFERENCES.get(before)?.get(after);
+  if (known !== undefined) return known;
+  const items: unknown[] = [];
+  for (const [id, item] of after) if (!isSameJson(before.get(id), item)) items.push(item);
+  const difference = { items, removed: [...before.keys()].filter((id) => !after.has(id)) };
+  DIFFERENCES.set(before, new WeakMap([[after, difference]]));
+  return difference;
 }
 
 type Items = readonly { readonly id: string }[];

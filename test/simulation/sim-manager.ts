@@ -1,4 +1,5 @@
 // Runs the real manager as the only one of its cluster, on a store in memory.
+
 import type { Log } from '../../src/core/capabilities.ts';
 import type { Store, StoreOp } from '../../src/core/store.ts';
 import { PARTS } from '../../src/features/manager-parts.ts';
@@ -13,6 +14,7 @@ import type { Node } from '../../src/node/node.ts';
 import { MANAGER_PORT } from '../../src/protocol/manager-port.ts';
 import { MemoryStore } from '../../src/store/memory.ts';
 import { FAKE_CERTIFICATES } from '../support/manager/fake-certificates.ts';
+import { FULL_PASS_CHECK } from '../support/manager/full-pass.ts';
 import { LAB_HOST } from '../support/manager/manager-lab.ts';
 import type { SimDisk } from './sim-disk.ts';
 import type { World } from './world.ts';
@@ -65,7 +67,7 @@ export async function startManager(deps: SimManagerDeps, store: Store): Promise<
         },
         close: async () => {},
       },
-      parts: PARTS,
+      parts: [...PARTS, FULL_PASS_CHECK],
       certificates: FAKE_CERTIFICATES,
       probeHost: (host, port) => probeHost(host, port, network),
       gossip: {

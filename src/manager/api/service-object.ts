@@ -18,10 +18,20 @@ import { canaryCountOf, canaryShareOf, hasCanary } from '../objects/canary-updat
 import type { DiscoveredCount } from '../objects/discovered-rules.ts';
 import { slotsOf } from '../orchestration/slots.ts';
 import type { ClusterState } from '../state/cluster-state.ts';
+import { indexOf } from '../state/record-indexes.ts';
 import type { ServiceRecord, TaskRecord, UpdateRecord } from '../state/records.ts';
-import { isLive } from '../state/task-states.ts';
+import { isLive, isNodeBound } from '../state/task-states.ts';
 import { objectHeader, withPrefixes } from './docker-objects.ts';
 import type { ObjectSource } from './listings.ts';
+
+const RUNNING_TASKS_BY_SERVICE = indexOf('tasks', (task) =>
+  isLive(task) && task.status.state === 'running' && !task.isOneOff ? [task.serviceId] : [],
+);
+const WANTED_TASKS_BY_SERVICE = indexOf('tasks', (task) =>
+  isNodeBound(task) && isLive(task) && task.status.state !== 'complete' && !task.isOneOff
+    ? [task.serviceId]
+    : [],
+);
 
 const NANOSECONDS_PER_S = 1e9;
 
@@ -111,19 +121,33 @@ export function serviceStatus(
   service: ServiceRecord,
   discovered: DiscoveredCount = { all: 0, serving: 0 },
 ): ServiceStatus {
+  const { id, spec } = service;
+  const counts = isJob(spec)
+    ? jobCountsOf(state, service)
+    : {
+        RunningTasks: state.count(RUNNING_TASKS_BY_SERVICE, id),
+        DesiredTasks: isGlobal(spec) ? state.count(WANTED_TASKS_BY_SERVICE, id) : replicasOf(spec),
+        CompletedTasks: 0,
+      };
+  return {
+    ...counts,
+    RunningTasks: discovered.serving + counts.RunningTasks,
+    DesiredTasks: discovered.all + counts.DesiredTasks,
+  };
+}
+
+function jobCountsOf(state: ClusterState, service: ServiceRecord): ServiceStatus {
   const { spec, job } = service;
   const tasks = [...state.tasksOfService(service.id)].filter(
     (task) => task.jobIteration === job?.iteration,
   );
   const live = tasks.filter(isLive);
-  const running = live.filter(({ status }) => status.state === 'running').length;
   const pending = live.filter(({ status }) => status.state !== 'complete').length;
-  const completed = tasks.filter((task) => task.status.state === 'complete').length;
   return {
-    RunningTasks: discovered.serving + running,
-    DesiredTasks: discovered.all + desiredTasks(spec, pending),
-    CompletedTasks: isJob(spec) ? completed : 0,
-    ...(isJob(spec) && failuresOf(tasks, service)),
+    RunningTasks: live.filter(({ status }) => status.state === 'running').length,
+    DesiredTasks: isGlobal(spec) ? pending : (spec.Mode?.ReplicatedJob?.MaxConcurrent ?? 1),
+    CompletedTasks: tasks.filter(({ status }) => status.state === 'complete').length,
+    ...failuresOf(tasks, service),
   };
 }
 
@@ -139,12 +163,6 @@ function failuresOf(
   const failed = open.filter(({ holder }) => holder?.isFinal).length;
   const retried = open.filter(({ holder, history }) => !holder?.isFinal && history.some(hasFailed));
   return withoutZeros({ FailedTasks: failed, RetriedTasks: retried.length });
-}
-
-/** @param live - Number of tasks that should run and have not completed. */
-function desiredTasks(spec: ServiceSpec, live: number): number {
-  if (isGlobal(spec)) return live;
-  return isJob(spec) ? (spec.Mode?.ReplicatedJob?.MaxConcurrent ?? 1) : replicasOf(spec);
 }
 
 /** Fills in the defaults that only `insertDefaults` shows (swarmkit `api/defaults/service.go`). */

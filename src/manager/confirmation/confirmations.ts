@@ -52,7 +52,10 @@ export class Confirmations implements PartWork {
   constructor(term: TermContext) {
     const { scope, state } = term;
     this.#term = term;
-    this.#protective = new ProtectiveChanges(state);
+    this.#protective = new ProtectiveChanges(state, scope.signal);
+    state.follow(({ table, id, after }) => {
+      if (table === 'nodes' && after === undefined) this.#reports.delete(id);
+    }, scope.signal);
     const wakeAll = (): void => {
       for (const wake of this.#waits) wake();
     };
@@ -66,9 +69,6 @@ export class Confirmations implements PartWork {
 
   reconciled(revision: number): void {
     this.#reconciled = revision;
-    for (const id of this.#reports.keys()) {
-      if (this.#term.state.find('nodes', id) === undefined) this.#reports.delete(id);
-    }
     this.#planCheck();
   }
 

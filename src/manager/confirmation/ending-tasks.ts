@@ -10,13 +10,24 @@ import { conditionsAgainst, hungNodeOf } from '../objects/sick-nodes.ts';
 import { drainAndStopMsOf } from '../objects/task-stops.ts';
 import { isOutdated } from '../orchestration/slots.ts';
 import type { StateView } from '../state/cluster-state.ts';
-import type { TaskRecord } from '../state/records.ts';
+import { subsetOf } from '../state/record-indexes.ts';
+import type { ServiceRecord, TaskRecord } from '../state/records.ts';
 import { isLive, occupiesNode, slotKeyOf, stateOrder } from '../state/task-states.ts';
+
+const RETIRED_TASKS = subsetOf(
+  'tasks',
+  (task) => task.desiredState === 'remove' || (occupiesNode(task) && !isLive(task)),
+);
+const DRAINED_NODES = subsetOf('nodes', (node) => availabilityOf(node) === 'drain');
+const ROLLING_SERVICES = subsetOf('services', isRolling);
 
 /** Lists the tasks that are to end, of the services and nodes in `objectIds` or else of all. */
 export function endingTasks(view: StateView, objectIds?: readonly string[]): EndingTask[] {
-  const tasks = objectIds?.flatMap((id) => [...view.tasksOfService(id), ...view.tasksOfNode(id)]);
-  return [...new Set(tasks ?? view.all('tasks'))]
+  const causes =
+    objectIds ??
+    [...view.select(DRAINED_NODES), ...view.select(ROLLING_SERVICES)].map(({ id }) => id);
+  const tasks = causes.flatMap((id) => [...view.tasksOfService(id), ...view.tasksOfNode(id)]);
+  return [...new Set(objectIds ? tasks : [...view.select(RETIRED_TASKS), ...tasks])]
     .filter((task) => isEnding(view, task))
     .map((task) => ({
       ID: task.id,
@@ -40,8 +51,11 @@ function isEnding(view: StateView, task: TaskRecord): boolean {
   if (!isLive(task) || availabilityOf(node) === 'drain') return true;
   const service = view.find('services', task.serviceId);
   if (service === undefined || task.isOneOff || hasCanary(service)) return false;
-  const { state } = service.update ?? {};
-  return (state === 'updating' || state === 'rollback_started') && isOutdated(task, node, service);
+  return isRolling(service) && isOutdated(task, node, service);
+}
+
+function isRolling({ update }: ServiceRecord): boolean {
+  return update?.state === 'updating' || update?.state === 'rollback_started';
 }
 
 function stopMsOf(view: StateView, { serviceId, spec }: TaskRecord): number {

@@ -6,6 +6,7 @@ import { denyByDefaultOf } from '../../protocol/options/traffic-rules.ts';
 import { limitsAccess } from '../objects/access-limits.ts';
 import type { ClusterState } from '../state/cluster-state.ts';
 import { CLUSTER_KEY } from '../state/record-keys.ts';
+import type { ServiceRecord } from '../state/records.ts';
 
 /** Protection of a service, a network or the cluster, with the revisions of its last changes. */
 interface Protection {
@@ -16,6 +17,8 @@ interface Protection {
   readonly closedAt: number;
 }
 
+type Missed = Pick<UnconfirmedNode, 'Objects' | 'OpenPorts'>;
+
 /**
  * Record of the changes that no node may miss: those of access limits and encryption, and removed
  * ports. To a new leader, all limits are new, and so is the last update of each service.
@@ -23,12 +26,23 @@ interface Protection {
 export class ProtectiveChanges {
   readonly #state: ClusterState;
   /** Protections by object ID. BOUNDED by the services and networks. */
-  #protections: ReadonlyMap<string, Protection> = new Map();
+  readonly #protections = new Map<string, Protection>();
+  /** IDs of the services and networks that have changed since the last reading. */
+  readonly #unread: Set<string>;
+  /** Results of `since` by revision, which most nodes share. BOUNDED by the nodes. */
+  readonly #missed = new Map<number, Missed>();
   #readAt = 0;
   #revision = 0;
 
-  constructor(state: ClusterState) {
+  /** Follows `state` until `signal` aborts. */
+  constructor(state: ClusterState, signal: AbortSignal) {
     this.#state = state;
+    this.#unread = new Set(
+      [...state.all('services'), ...state.all('networks')].map(({ id }) => id),
+    );
+    state.follow(({ table, id }) => {
+      if (table === 'services' || table === 'networks') this.#unread.add(id);
+    }, signal);
   }
 
   /** Revision of the last such change, or 0. */
@@ -38,8 +52,14 @@ export class ProtectiveChanges {
   }
 
   /** Lists the objects with such a change after `revision`. A network's counts for its services. */
-  since(revision: number): Pick<UnconfirmedNode, 'Objects' | 'OpenPorts'> {
+  since(revision: number): Missed {
     if (revision >= this.revision) return { Objects: [], OpenPorts: [] };
+    const missed = this.#missed.get(revision) ?? this.#findSince(revision);
+    this.#missed.set(revision, missed);
+    return missed;
+  }
+
+  #findSince(revision: number): Missed {
     const ids = [...this.#protections.keys()];
     const isLimited = (id: string) => (this.#protections.get(id)?.limitedAt ?? 0) > revision;
     return {
@@ -59,7 +79,7 @@ export class ProtectiveChanges {
     );
     if (revision === this.#readAt) return;
     this.#readAt = revision;
-    const protections = new Map<string, Protection>();
+    this.#missed.clear();
     const note = (id: string, limits: string, spec?: ServiceSpec, previous?: ServiceSpec): void => {
       const known = this.#protections.get(id) ?? unprotected(previous);
       const ports = portsOf(spec);
@@ -67,19 +87,24 @@ export class ProtectiveChanges {
       const closedAt = [...known.ports].every((port) => ports.has(port))
         ? known.closedAt
         : revision;
-      protections.set(id, { limits, limitedAt, ports, closedAt });
+      this.#protections.set(id, { limits, limitedAt, ports, closedAt });
       this.#revision = Math.max(this.#revision, limitedAt, closedAt);
     };
-    for (const service of state.all('services')) {
-      const { id, spec, previous } = service;
-      const limits = limitsAccess(service) ? JSON.stringify(accessLabelsOf(spec.Labels)) : '';
-      note(id, limits, spec, previous?.spec);
+    for (const id of this.#unread) {
+      const service = state.find('services', id);
+      const network = state.find('networks', id);
+      if (service !== undefined) note(id, limitsOf(service), service.spec, service.previous?.spec);
+      else if (network !== undefined) note(id, denyByDefaultOf(network.spec.Options) ?? '');
+      else this.#protections.delete(id);
     }
-    for (const { id, spec } of state.all('networks')) note(id, denyByDefaultOf(spec.Options) ?? '');
+    this.#unread.clear();
     const cluster = state.get(CLUSTER_KEY);
     if (cluster?.encryption !== undefined) note(cluster.id, cluster.encryption);
-    this.#protections = protections;
   }
+}
+
+function limitsOf(service: ServiceRecord): string {
+  return limitsAccess(service) ? JSON.stringify(accessLabelsOf(service.spec.Labels)) : '';
 }
 
 function unprotected(spec: ServiceSpec | undefined): Protection {

@@ -1,4 +1,5 @@
 import { invariant } from '../../core/invariant.ts';
+import { formatIpv4 } from '../../core/net/address.ts';
 import {
   type AddressPool,
   allocateSubnet,
@@ -11,18 +12,23 @@ import {
 } from '../../ipam/address-space.ts';
 import type { IpamError } from '../../ipam/ipam-error.ts';
 import {
+  type AddressAllocation,
   type AddressPair,
   type AddressRequest,
-  allocateAddress,
   createPool,
-  type PoolState,
   type PoolUsage,
-  releaseHolder,
-  usage,
+  skipAddresses,
 } from '../../ipam/pool.ts';
+import {
+  claimIn,
+  type JournaledPool,
+  releaseIn,
+  settled,
+  usageOf,
+} from '../../ipam/pool-journal.ts';
 import type { IpamConfig } from '../../protocol/docker/docker-api.ts';
 import type { StateView } from '../state/cluster-state.ts';
-import { ADDRESS_SPACE_KEY, poolKey } from '../state/record-keys.ts';
+import { ADDRESS_SPACE_KEY, poolJournalKey, poolKey } from '../state/record-keys.ts';
 import type { ClusterRecord, NetworkAddress, TaskRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
 
@@ -121,6 +127,7 @@ export function releaseNetwork(draft: Draft, networkId: string): void {
     draft.put(ADDRESS_SPACE_KEY, releaseVni(releaseSubnet(space, networkId), networkId));
   }
   draft.delete(poolKey(networkId));
+  draft.delete(poolJournalKey(networkId));
 }
 
 /** Allocates one address per family of the network, or throws an `IpamError`. */
@@ -129,27 +136,25 @@ export function claimAddress(
   networkId: string,
   request: AddressRequest,
 ): AddressPair {
-  const { pool, ...addresses } = allocateAddress(poolOf(draft, networkId), request);
-  draft.put(poolKey(networkId), pool);
+  const { stored, addresses } = claimIn(poolOf(draft, networkId), request);
+  savePool(draft, networkId, stored);
   return addresses;
 }
 
 /** Releases the addresses of `holder`, which is the ID of a service, task, node or lease. */
 export function releaseAddresses(draft: Draft, networkId: string, holder: string): void {
-  const pool = draft.get(poolKey(networkId));
-  if (pool === undefined) return;
-  const released = releaseHolder(pool, holder);
-  if (released !== pool) draft.put(poolKey(networkId), released);
+  const stored = findPool(draft, networkId);
+  if (stored !== undefined) savePool(draft, networkId, releaseIn(stored, holder));
 }
 
 /** Allocates an address on each of a task's networks, or none and throws POOL_EXHAUSTED. */
 export function claimTaskAddresses(draft: Draft, task: TaskRecord): NetworkAddress[] {
   const claims = task.networkIds.map((networkId) => {
     const request = { holder: task.id, kind: 'task' } as const;
-    return { networkId, ...allocateAddress(poolOf(draft, networkId), request) };
+    return { networkId, ...claimIn(poolOf(draft, networkId), request) };
   });
-  for (const { networkId, pool } of claims) draft.put(poolKey(networkId), pool);
-  return claims.map(({ pool: _, ...addresses }) => addresses);
+  for (const { networkId, stored } of claims) savePool(draft, networkId, stored);
+  return claims.map(({ networkId, addresses }) => ({ networkId, ...addresses }));
 }
 
 export function releaseTaskAddresses(draft: Draft, task: TaskRecord): void {
@@ -160,7 +165,42 @@ export function releaseTaskAddresses(draft: Draft, task: TaskRecord): void {
 /** Returns the usage of a network's address pool, or undefined if the network does not exist. */
 export function poolUsage(view: StateView, networkId: string): PoolUsage | undefined {
   const pool = view.get(poolKey(networkId));
-  return pool === undefined ? undefined : usage(pool);
+  return pool && usageOf({ pool, journal: view.get(poolJournalKey(networkId)) });
+}
+
+/** Advances the start of a pool's next search by a `share`, from 0 to 1, of its range. */
+export function skipPoolAddresses(draft: Draft, networkId: string, share: number): void {
+  const stored = findPool(draft, networkId);
+  if (stored) savePool(draft, networkId, { pool: skipAddresses(settled(stored), share) });
+}
+
+/**
+ * Merges each journal into its pool. An older leader may have changed the holders since, without
+ * the journal, so their records decide which of its addresses are released.
+ */
+export function settleJournals(draft: Draft): void {
+  for (const { id } of [...draft.all('networks')]) {
+    if (!draft.has(poolJournalKey(id))) continue;
+    const { pool, journal } = poolOf(draft, id);
+    if (journal === undefined) continue;
+    const released = [...journal.claimed, ...journal.released].filter(
+      (allocation) => !isHeld(draft, id, allocation),
+    );
+    savePool(draft, id, { pool: settled({ pool, journal: { ...journal, released } }) });
+  }
+}
+
+function isHeld(
+  view: StateView,
+  networkId: string,
+  [number, kind, id]: AddressAllocation,
+): boolean {
+  const isSame = (one: NetworkAddress | undefined): boolean =>
+    one?.networkId === networkId && one.address === formatIpv4(number);
+  if (kind === 'vip') return view.find('services', id)?.vips.some(isSame) === true;
+  if (kind === 'lease') return isSame(view.find('leases', id));
+  const task = view.find('tasks', id);
+  return task?.holdsAddresses === true && task.attachments.some(isSame);
 }
 
 /** Formats an IPAM error for users, replacing the ID of a conflicting network with its name. */
@@ -181,8 +221,24 @@ export function describeIpamError(view: StateView, error: IpamError): string {
   return error.message.replace(networkId, `${network.name}, which is removed, but ${reason}`);
 }
 
-function poolOf(draft: Draft, networkId: string): PoolState {
-  const pool = draft.get(poolKey(networkId));
-  invariant(pool !== undefined, 'A network that something is attached to has a pool');
-  return pool;
+function findPool(draft: Draft, networkId: string): JournaledPool | undefined {
+  const journal = draft.get(poolJournalKey(networkId));
+  // A check of the large document would make the store read it. Its writes change the journal too.
+  const pool = journal ? draft.peekKey(poolKey(networkId)) : draft.get(poolKey(networkId));
+  return pool && { pool, journal };
+}
+
+function poolOf(draft: Draft, networkId: string): JournaledPool {
+  const stored = findPool(draft, networkId);
+  invariant(stored !== undefined, 'A network that something is attached to has a pool');
+  return stored;
+}
+
+/** Writes only the documents that differ. */
+function savePool(draft: Draft, networkId: string, { pool, journal }: JournaledPool): void {
+  const before = poolOf(draft, networkId);
+  if (pool !== before.pool) draft.put(poolKey(networkId), pool);
+  if (journal === before.journal) return;
+  if (journal === undefined) draft.delete(poolJournalKey(networkId));
+  else draft.put(poolJournalKey(networkId), journal);
 }

@@ -18,6 +18,7 @@ import { preconditionFailed } from '../../protocol/http/manager-error.ts';
 import { ADDRESS_LABEL } from '../../protocol/options/floating-addresses.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import type { FloatingEntry, FloatingPoolRecord } from '../state/floating-records.ts';
+import { subsetOf } from '../state/record-indexes.ts';
 import type { ServiceRecord } from '../state/records.ts';
 
 /** A floating address with its service. A shared address has none. */
@@ -25,13 +26,15 @@ export interface OwnedAddress extends FloatingEntry {
   readonly service?: ServiceRecord;
 }
 
+const FLOATING_SERVICES = subsetOf('services', ({ addresses }) => addresses !== undefined);
+
 /** Cache of the parsed ranges of each pool. Records are immutable. */
 const RANGES = new WeakMap<FloatingPoolRecord, readonly AddressRange[]>();
 
 /** Lists all floating addresses, in no particular order. */
 export function floatingAddressesOf(view: StateView): OwnedAddress[] {
   const addresses: OwnedAddress[] = [...view.all('addresses')];
-  for (const service of view.all('services')) {
+  for (const service of view.select(FLOATING_SERVICES)) {
     for (const entry of service.addresses ?? []) addresses.push({ ...entry, service });
   }
   return addresses;

@@ -10,11 +10,14 @@ import type {
 } from '../../protocol/session-protocol.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import { taskName } from '../state/lookup.ts';
+import { indexOf } from '../state/record-indexes.ts';
 import { nameKey } from '../state/record-keys.ts';
 import type { LeaseRecord, NetworkRecord, NodeRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
 import { claimAddress, poolUsage, releaseAddresses } from './addresses.ts';
 import { isSuccessorOf } from './node-absence.ts';
+
+const LEASES_BY_NODE = indexOf('leases', ({ nodeId }) => [nodeId]);
 
 /** Share of a network that nodes cannot lease in advance, kept for starting containers. */
 const RESERVED_SHARE = 1 / 4;
@@ -39,7 +42,7 @@ export function applyAddressRequest(
     const lease = draft.find('leases', leaseId);
     if (lease?.nodeId === nodeId) release(draft, lease);
   }
-  let held = [...leasesOf(draft, nodeId)].length;
+  let held = [...draft.select(LEASES_BY_NODE, nodeId)].length;
   const claims = request.claims.map((claim): ClaimOutcome => {
     const known = draft.find('leases', claim.leaseId);
     if (known !== undefined) return repeat(draft, known, claim, { node, nowMs });
@@ -62,7 +65,7 @@ export function releaseLeases(
   nodeId: string,
   kept: (leaseId: string) => boolean = () => false,
 ): void {
-  for (const lease of [...leasesOf(draft, nodeId)]) {
+  for (const lease of [...draft.select(LEASES_BY_NODE, nodeId)]) {
     if (!kept(lease.id)) release(draft, lease);
   }
 }
@@ -81,10 +84,6 @@ export function containerOn(view: StateView, networkId: string): string | undefi
 export function hasLeases(view: StateView, networkId: string): boolean {
   for (const lease of view.all('leases')) if (lease.networkId === networkId) return true;
   return false;
-}
-
-function* leasesOf(view: StateView, nodeId: string): Iterable<LeaseRecord> {
-  for (const lease of view.all('leases')) if (lease.nodeId === nodeId) yield lease;
 }
 
 function release(draft: Draft, lease: LeaseRecord): void {

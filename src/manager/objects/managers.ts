@@ -1,8 +1,11 @@
 import { formatHostPort } from '../../core/net/ip.ts';
 import type { ManagerStatus } from '../../protocol/messages/host-messages.ts';
 import type { StateView } from '../state/cluster-state.ts';
+import { subsetOf } from '../state/record-indexes.ts';
 import type { NodeRecord } from '../state/records.ts';
 import { absenceOf } from './node-absence.ts';
+
+const MANAGERS = subsetOf('nodes', ({ role, hasLeft }) => role === 'manager' && hasLeft !== true);
 
 /** Returns the `host:port` at which a node listens when it is a manager. */
 export function managerAddress({ advertiseAddress, managerPort }: NodeRecord): string {
@@ -11,9 +14,7 @@ export function managerAddress({ advertiseAddress, managerPort }: NodeRecord): s
 
 /** Returns the cluster's managers, sorted by ID. */
 export function managersOf(view: StateView): readonly NodeRecord[] {
-  return [...view.all('nodes')]
-    .filter(({ role, hasLeft }) => role === 'manager' && hasLeft !== true)
-    .sort((a, b) => (a.id < b.id ? -1 : 1));
+  return [...view.select(MANAGERS)].sort((a, b) => (a.id < b.id ? -1 : 1));
 }
 
 /** Returns each manager's `host:port`: the leader first, those without an agent last. */

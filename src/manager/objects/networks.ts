@@ -21,6 +21,7 @@ import {
 import { clusterOf } from '../state/cluster.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import { newId } from '../state/ids.ts';
+import { indexOf, subsetOf } from '../state/record-indexes.ts';
 import { nameKey } from '../state/record-keys.ts';
 import type { NetworkRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
@@ -274,10 +275,15 @@ export function deleteNetwork(draft: Draft, network: NetworkRecord): void {
   else dropNetwork(draft, network);
 }
 
+const REMOVED_NETWORKS = subsetOf('networks', ({ isRemoved }) => isRemoved === true);
+const UNFINISHED_TASKS_BY_NETWORK = indexOf('tasks', ({ status, networkIds }) =>
+  isFinished(status.state) ? [] : networkIds,
+);
+
 /** Deletes the removed networks that no longer have tasks or leases. */
 export function dropRemovedNetworks(draft: Draft): void {
-  for (const network of [...draft.all('networks')]) {
-    if (network.isRemoved === true && !isNeeded(draft, network)) dropNetwork(draft, network);
+  for (const network of [...draft.select(REMOVED_NETWORKS)]) {
+    if (!isNeeded(draft, network)) dropNetwork(draft, network);
   }
 }
 
@@ -292,10 +298,8 @@ function dropNetwork(draft: Draft, { id }: NetworkRecord): void {
 
 /** Checks whether a network has a lease or an unfinished task, even a stopping one. */
 function isAttached(view: StateView, { id }: NetworkRecord): boolean {
-  for (const { status, networkIds } of view.all('tasks')) {
-    if (!isFinished(status.state) && networkIds.includes(id)) return true;
-  }
-  return hasLeases(view, id);
+  const [task] = view.select(UNFINISHED_TASKS_BY_NETWORK, id);
+  return task !== undefined || hasLeases(view, id);
 }
 
 /** Returns the networks that users see, which excludes removed networks. */
@@ -310,11 +314,8 @@ export function userOf(view: StateView, network: NetworkRecord): string | undefi
     const hasVip = service.vips.some(({ networkId }) => networkId === network.id);
     if (hasVip || service.networkIds.includes(network.id)) return `service ${service.spec.Name}`;
   }
-  for (const task of view.all('tasks')) {
-    const mayRun = isLive(task) && !isFinished(task.status.state);
-    if (mayRun && task.networkIds.includes(network.id)) {
-      return `task ${task.id}`;
-    }
+  for (const task of view.select(UNFINISHED_TASKS_BY_NETWORK, network.id)) {
+    if (isLive(task)) return `task ${task.id}`;
   }
   return containerOn(view, network.id);
 }

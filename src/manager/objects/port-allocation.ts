@@ -6,10 +6,14 @@ import {
 } from '../../protocol/docker/service-spec.ts';
 import { invalid, preconditionFailed } from '../../protocol/http/manager-error.ts';
 import type { StateView } from '../state/cluster-state.ts';
+import { indexOf, subsetOf } from '../state/record-indexes.ts';
 import { publishedPortKey } from '../state/record-keys.ts';
 import type { ServiceRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
 import { isNodePort } from './floating-index.ts';
+
+const SERVICES_BY_PORT = indexOf('services', ({ ports }) => ports.map(portName));
+const PUBLISHING_SERVICES = subsetOf('services', ({ ports }) => ports.length > 0);
 
 /** Range of the published ports that are assigned automatically (swarmkit `portallocator.go`). */
 export const AUTOMATIC_PORT_MIN = 30_000;
@@ -123,7 +127,7 @@ export function portOwner(
   port: PortConfig,
   ownId: string | undefined,
 ): PortOwner | undefined {
-  for (const service of view.all('services')) {
+  for (const service of view.select(SERVICES_BY_PORT, portName(port))) {
     if (service.id === ownId) continue;
     const other = service.ports.find((candidate) => portName(candidate) === portName(port));
     if (other !== undefined && isConflict(port, { service, other })) return { service, other };
@@ -142,7 +146,7 @@ function takenPorts(
   ownId: string | undefined,
 ): ReadonlyMap<PortName, readonly PortOwner[]> {
   const taken = new Map<PortName, PortOwner[]>(); // The map is BOUNDED by all published ports.
-  for (const service of view.all('services')) {
+  for (const service of view.select(PUBLISHING_SERVICES)) {
     if (service.id === ownId) continue;
     for (const other of service.ports) {
       const owners = taken.get(portName(other));

@@ -1,12 +1,12 @@
 import { skipSpace } from '../../ipam/address-space.ts';
-import { skipAddresses } from '../../ipam/pool.ts';
 import { NO_VOLUMES } from '../../protocol/messages/volume-reports.ts';
 import type { ClusterSide, Recovery } from '../../protocol/recovery.ts';
 import { clusterOf, hasRuntime } from '../state/cluster.ts';
 import type { StateView } from '../state/cluster-state.ts';
-import { ADDRESS_SPACE_KEY, CLUSTER_KEY, poolKey } from '../state/record-keys.ts';
+import { ADDRESS_SPACE_KEY, CLUSTER_KEY } from '../state/record-keys.ts';
 import type { ClusterRecord, FormerNode, NodeRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
+import { skipPoolAddresses } from './addresses.ts';
 import { managerAddress, managersOf } from './managers.ts';
 import { standingOf } from './removals.ts';
 
@@ -121,8 +121,5 @@ function awaitedNode(node: NodeRecord, kind: Recovery['kind'], nowMs: number): N
 function skipAllAddresses(draft: Draft, share: number): void {
   const space = draft.get(ADDRESS_SPACE_KEY);
   if (space !== undefined) draft.put(ADDRESS_SPACE_KEY, skipSpace(space, share));
-  for (const network of draft.all('networks')) {
-    const pool = draft.get(poolKey(network.id));
-    if (pool !== undefined) draft.put(poolKey(network.id), skipAddresses(pool, share));
-  }
+  for (const { id } of draft.all('networks')) skipPoolAddresses(draft, id, share);
 }

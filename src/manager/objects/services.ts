@@ -23,6 +23,7 @@ import {
 import { storedSpec } from '../spec/stored-spec.ts';
 import { hasFullTemplates } from '../spec/templates.ts';
 import { refuseUnknownNames } from '../spec/unknown-names.ts';
+import { allTasksOfService } from '../state/cluster-state.ts';
 import { newId } from '../state/ids.ts';
 import { findNetwork } from '../state/lookup.ts';
 import type { PartRules, ServiceChange, ServiceGrant } from '../state/part-rules.ts';
@@ -273,10 +274,7 @@ export function reshapeService(
 
 /** Releases a service's name, ports and VIPs at once, and marks its tasks for removal. */
 export function deleteService(draft: Draft, service: ServiceRecord, nowMs: number): void {
-  // Unlike `tasksOfService`, this includes the one-off tasks.
-  for (const task of [...draft.all('tasks')].filter(({ serviceId }) => serviceId === service.id)) {
-    retireTask(draft, task, 'remove', nowMs);
-  }
+  for (const task of allTasksOfService(draft, service.id)) retireTask(draft, task, 'remove', nowMs);
   for (const vip of service.vips) releaseAddresses(draft, vip.networkId, service.id);
   releasePorts(draft, service);
   draft.delete(nameKey('services', service.spec.Name ?? ''));

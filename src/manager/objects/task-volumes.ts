@@ -18,6 +18,7 @@ import {
 import { keepsVolumes } from '../../protocol/options/volume-labels.ts';
 import { TemplateExpander } from '../spec/template-expander.ts';
 import type { StateView } from '../state/cluster-state.ts';
+import { type Index, indexOf } from '../state/record-indexes.ts';
 import { CLUSTER_KEY, nameKey } from '../state/record-keys.ts';
 import type { ClusterRecord, NodeRecord, ServiceRecord, TaskRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
@@ -34,6 +35,14 @@ const ANY_NODE = {
   architecture: '{{.Node.Platform.Architecture}}',
   os: '{{.Node.Platform.OS}}',
 };
+
+/** Index of the volumes by the names of the services that claim them. */
+export const VOLUMES_BY_CLAIMANT: Index<'volumes'> = indexOf('volumes', ({ copies }) =>
+  copies.flatMap(({ claims }) => claims.map(({ service }) => service)),
+);
+export const TASKS_BY_VOLUME: Index<'tasks'> = indexOf('tasks', (task) =>
+  volumesOf(task).map(({ name }) => name),
+);
 
 export interface TaskVolume {
   readonly name: string;
@@ -123,7 +132,7 @@ export function faultOf(view: StateView, name: string, copy: VolumeCopy): Volume
  * service proves nothing, because a restore may have forgotten it.
  */
 export function abandonVolumes(draft: Draft, { spec }: ServiceRecord): void {
-  for (const volume of [...draft.all('volumes')]) {
+  for (const volume of [...draft.select(VOLUMES_BY_CLAIMANT, spec.Name ?? '')]) {
     const isLeft = (copy: VolumeCopy): boolean =>
       copy.claims.some(({ service }) => service === spec.Name) &&
       copy.claims.every(({ service }) => draft.get(nameKey('services', service)) === undefined) &&

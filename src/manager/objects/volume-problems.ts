@@ -1,14 +1,21 @@
 import { releaseCommand } from '../../protocol/volume-advice.ts';
 import type { StateView } from '../state/cluster-state.ts';
+import { subsetOf } from '../state/record-indexes.ts';
 import { isLive } from '../state/task-states.ts';
 import type { VolumeCopy } from '../state/volume-records.ts';
 import { nameOnNode } from './task-volumes.ts';
 
+const DOUBTING_TASKS = subsetOf(
+  'tasks',
+  (task) => task.status.doubtsVolume === true && isLive(task),
+);
+const LEFT_VOLUMES = subsetOf('volumes', ({ copies }) => copies.some(({ leftBy }) => leftBy));
+
 /** Names the services that wait for a decision about their data, or run without it. */
 export function volumeProblems(view: StateView): string[] {
-  const waits = [...view.all('tasks')]
-    .filter((task) => task.status.doubtsVolume && isLive(task))
-    .map(({ serviceName, status }) => `A task of service ${serviceName} is pending: ${status.err}`);
+  const waits = [...view.select(DOUBTING_TASKS)].map(
+    ({ serviceName, status }) => `A task of service ${serviceName} is pending: ${status.err}`,
+  );
   const moves = leftCopies(view)
     .filter(({ isSuperseded }) => !isSuperseded)
     .map(
@@ -30,7 +37,7 @@ export function supersededCopies(view: StateView): string[] {
 
 /** Lists the copies that a service has left, with their names in the engines. */
 function leftCopies(view: StateView): (VolumeCopy & { readonly release: string })[] {
-  return [...view.all('volumes')].flatMap(({ id, copies }) =>
+  return [...view.select(LEFT_VOLUMES)].flatMap(({ id, copies }) =>
     copies
       .filter(({ leftBy }) => leftBy)
       .map((copy) => {

@@ -18,7 +18,7 @@ export interface Candidate {
   generic: GenericPool;
 }
 
-export function candidateOf(node: NodeRecord, tasks: readonly TaskRecord[]): Candidate {
+export function candidateOf(node: NodeRecord, tasks: Iterable<TaskRecord>): Candidate {
   const candidate: Candidate = {
     node,
     tasks: 0,

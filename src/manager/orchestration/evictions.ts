@@ -1,67 +1,88 @@
-import { append } from '../../core/collections.ts';
 import { meetsPlacement } from '../../protocol/constraints.ts';
 import { isIsolated, isProtected } from '../objects/access-limits.ts';
 import { hasFeature } from '../objects/node-features.ts';
-import type { NodeRecord, ServiceRecord, TaskRecord } from '../state/records.ts';
+import { allTasksOfService } from '../state/cluster-state.ts';
+import { indexOf } from '../state/record-indexes.ts';
+import type { NodeRecord, TaskRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
 import { isFinished, isLive, newestFirst, stateOrder } from '../state/task-states.ts';
 import { genericPool, takeAssigned } from './generic-resources.ts';
 import { isMisplaced } from './slots.ts';
 
+const RESERVING_TASKS_BY_NODE = indexOf('tasks', ({ nodeId, spec }) =>
+  nodeId === undefined || spec.Resources?.Reservations === undefined ? [] : [nodeId],
+);
+
 /**
- * Returns the IDs of the tasks whose nodes no longer meet their constraints or reservations
- * (swarmkit `orchestrator/constraintenforcer`). Skips paused nodes, which keep their tasks, and
+ * Returns the tasks whose nodes no longer meet their constraints or reservations (swarmkit
+ * `orchestrator/constraintenforcer`), by ID. Skips paused nodes, which keep their tasks, and
  * draining and down nodes, which lose all. On an overcommitted node, the oldest tasks stay.
+ *
+ * Examines the tasks of `serviceIds`, and those with which they compete for a node's resources.
  */
 export function evictedTasks(
   draft: Draft,
   nodes: ReadonlyMap<string, NodeRecord>,
-  services: ReadonlyMap<string, ServiceRecord>,
-): ReadonlySet<string> {
-  const evicted = new Set<string>();
-  const reserving = new Map<string, TaskRecord[]>();
-  for (const task of draft.all('tasks')) {
-    const node = task.nodeId === undefined ? undefined : nodes.get(task.nodeId);
-    if (node === undefined || node.state === 'down' || !isLive(task) || !isOnNode(task)) continue;
-    // A node that was downgraded would let every client reach the task.
-    if (!hasFeature(node.description, 'traffic-rules') && isProtected(draft, task))
-      evicted.add(task.id);
-    if (!hasFeature(node.description, 'http-routes') && isIsolated(draft, task))
-      evicted.add(task.id);
-    if (node.availability !== 'active') continue;
-    if (!mayStay(services.get(task.serviceId), task, node)) evicted.add(task.id);
-    else if (task.spec.Resources?.Reservations !== undefined) append(reserving, node.id, task);
+  serviceIds: Iterable<string>,
+): ReadonlyMap<string, TaskRecord> {
+  const evicted: TaskRecord[] = [];
+  const reserved = new Set<NodeRecord>();
+  for (const serviceId of serviceIds) {
+    for (const task of allTasksOfService(draft, serviceId)) {
+      const node = nodes.get(task.nodeId ?? '');
+      if (node === undefined || node.state === 'down' || !isOnNode(task)) continue;
+      if (isExposed(draft, task, node)) evicted.push(task);
+      if (node.availability !== 'active') continue;
+      if (!mayStay(draft, task, node)) evicted.push(task);
+      if (task.spec.Resources?.Reservations !== undefined) reserved.add(node);
+    }
   }
-  for (const [nodeId, tasks] of reserving) {
-    const node = nodes.get(nodeId);
-    if (node !== undefined) evictOverload(node, tasks, evicted);
+  for (const node of reserved) {
+    const tasks = [...draft.select(RESERVING_TASKS_BY_NODE, node.id)];
+    const staying = tasks.filter((task) => isOnNode(task) && mayStay(draft, task, node));
+    evicted.push(...overloadOf(node, staying));
   }
-  return evicted;
+  return new Map(evicted.map((task) => [task.id, task]));
 }
 
-function isOnNode({ status }: TaskRecord): boolean {
-  return stateOrder(status.state) >= stateOrder('assigned') && !isFinished(status.state);
+/** A node that was downgraded would let every client reach the task. */
+function isExposed(draft: Draft, task: TaskRecord, { description }: NodeRecord): boolean {
+  return (
+    (!hasFeature(description, 'traffic-rules') && isProtected(draft, task)) ||
+    (!hasFeature(description, 'http-routes') && isIsolated(draft, task))
+  );
 }
 
-function mayStay(service: ServiceRecord | undefined, task: TaskRecord, node: NodeRecord): boolean {
+function isOnNode(task: TaskRecord): boolean {
+  const { status } = task;
+  return (
+    isLive(task) && stateOrder(status.state) >= stateOrder('assigned') && !isFinished(status.state)
+  );
+}
+
+function mayStay(draft: Draft, task: TaskRecord, node: NodeRecord): boolean {
+  const service = draft.peek('services', task.serviceId);
   if (service === undefined) return true;
   return (
     meetsPlacement(node, service.spec.TaskTemplate.Placement) || isMisplaced(task, node, service)
   );
 }
 
-function evictOverload(node: NodeRecord, tasks: readonly TaskRecord[], evicted: Set<string>): void {
+/** Selects the tasks that do not fit beside the older ones. */
+function overloadOf(node: NodeRecord, tasks: readonly TaskRecord[]): TaskRecord[] {
+  const evicted: TaskRecord[] = [];
   let { nanoCpus, memoryBytes } = node.description.resources;
   let generic = genericPool(node.description.genericResources ?? []);
   for (const task of [...tasks].sort(newestFirst).reverse()) {
     const { NanoCPUs = 0, MemoryBytes = 0 } = task.spec.Resources?.Reservations ?? {};
     const left = takeAssigned(generic, task.genericResources ?? []);
     if (NanoCPUs > nanoCpus || MemoryBytes > memoryBytes || left === undefined) {
-      evicted.add(task.id);
+      evicted.push(task);
       continue;
     }
     nanoCpus -= NanoCPUs;
     memoryBytes -= MemoryBytes;
     generic = left;
   }
+  return evicted;
 }

@@ -1,5 +1,6 @@
 import { rejoinedAs } from '../objects/node-absence.ts';
 import { deleteTask, orphanTask } from '../objects/task-lifecycle.ts';
+import { allTasksOfService } from '../state/cluster-state.ts';
 import type { NodeRecord, TaskRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
 import {
@@ -11,7 +12,6 @@ import {
   slotKeyOf,
 } from '../state/task-states.ts';
 import type { ReconcilePass } from './reconcile-pass.ts';
-import type { ServiceInputs } from './unchanged-services.ts';
 
 /** Timeout after which the tasks of a down node are orphaned, as in swarmkit's dispatcher. */
 const ORPHAN_AFTER_MS: number = 24 * 60 * 60 * 1_000;
@@ -46,12 +46,13 @@ export function orphanTasks(
  */
 export function reapTasks(
   draft: Draft,
-  { service, tasks: all }: ServiceInputs,
+  serviceId: string,
   nodes: ReadonlyMap<string, NodeRecord>,
   pass: ReconcilePass,
 ): void {
+  const service = draft.peek('services', serviceId);
   const history = new Map<string, TaskRecord[]>();
-  for (const task of all) {
+  for (const task of allTasksOfService(draft, serviceId)) {
     if (occupiesNode(task)) continue;
     const isNodeRemoved = isNodeBound(task) && !nodes.has(task.nodeId ?? '');
     if (isLive(task) && !isNodeRemoved) continue;

@@ -18,8 +18,8 @@ const TEMPLATE_STEPS_PER_PASS = 250_000;
 export interface Planning {
   readonly draft: Draft;
   readonly nodes: ReadonlyMap<string, NodeRecord>;
-  /** IDs of the tasks whose nodes no longer meet their constraints or reservations. */
-  readonly evicted: ReadonlySet<string>;
+  /** Tasks whose nodes no longer meet their constraints or reservations, by ID. */
+  readonly evicted: ReadonlyMap<string, TaskRecord>;
   readonly pass: ReconcilePass;
 }
 

@@ -1,11 +1,12 @@
 import { Histogram } from '../../core/histogram.ts';
 import { IpamError } from '../../ipam/ipam-error.ts';
-import { claimTaskAddresses } from '../objects/addresses.ts';
+import { claimTaskAddresses, settleJournals } from '../objects/addresses.ts';
 import { dropRemovedNetworks } from '../objects/networks.ts';
 import { isPresent } from '../objects/node-absence.ts';
 import type { Notice } from '../state/manager-context.ts';
-import { CLUSTER_KEY } from '../state/record-keys.ts';
-import type { NodeRecord, ServiceRecord, TaskRecord } from '../state/records.ts';
+import { TASKS_BY_STATE } from '../state/record-indexes.ts';
+import { CLUSTER_KEY, recordKey } from '../state/record-keys.ts';
+import type { NodeRecord, TaskRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
 import { isLive, withStatus } from '../state/task-states.ts';
 import { driveRotation } from '../trust/cluster-ca.ts';
@@ -13,13 +14,13 @@ import { driveGossipKeys } from '../trust/gossip-keys.ts';
 import { ClockSteps } from './clock-steps.ts';
 import { evictedTasks } from './evictions.ts';
 import { planService } from './orchestrator.ts';
+import { PassMemory } from './pass-memory.ts';
 import { orphanTasks, reapTasks } from './reaper.ts';
 import { type Planning, ReconcilePass } from './reconcile-pass.ts';
 import { scheduleTasks } from './scheduler.ts';
 import { openStartGates } from './start-gates.ts';
 import { rejectFailedTemplates } from './template-checks.ts';
 import type { PartWork, TermContext } from './term.ts';
-import { type ServiceInputs, UnchangedServices } from './unchanged-services.ts';
 import { VolumeLedger } from './volume-ledger.ts';
 
 /** Delay for batching state changes into one reconciliation pass (swarmkit scheduler: 50 ms). */
@@ -43,7 +44,8 @@ export class Reconciler {
   readonly #term: TermContext;
   readonly #parts: readonly PartWork[];
   readonly #steps: ClockSteps;
-  readonly #unchanged = new UnchangedServices();
+  readonly #memory: PassMemory;
+  #isFirstPass = true;
   /** End of the pause after the last pass, which matches its computing time. Monotonic clock. */
   #restUntilMs = Number.NEGATIVE_INFINITY;
 
@@ -52,6 +54,7 @@ export class Reconciler {
     this.#term = term;
     this.#parts = parts;
     this.#steps = new ClockSteps(term.clock);
+    this.#memory = new PassMemory(state, scope.signal);
     const loop = scope.loop('reconcile the cluster', () => this.#run(), [RETRY_MS, RETRY_MS]);
     state.subscribe(() => loop.wake(DEBOUNCE_MS), scope.signal);
     loop.wake();
@@ -66,6 +69,7 @@ export class Reconciler {
       const pass = this.#pass(draft);
       return { pass, revision: state.revision, startedAtMs, workedMs: clock.nowMs() - startedAtMs };
     });
+    this.#isFirstPass = false;
     for (const part of this.#parts) part.reconciled?.(revision);
     this.seconds.observe((clock.nowMs() - startedAtMs) / 1_000);
     this.#restUntilMs = clock.nowMs() + Math.min(workedMs, REST_MS_MAX);
@@ -86,8 +90,9 @@ export class Reconciler {
       historyLimit: state.get(CLUSTER_KEY)?.taskHistoryLimit ?? 0,
       openOf: (task) => load.openOf(task.serviceId, task.id),
     });
+    if (this.#isFirstPass) settleJournals(draft);
     for (const part of this.#parts) part.beforeTasks?.(draft, pass);
-    reconcile(draft, pass, this.#unchanged);
+    reconcile(draft, pass, this.#memory);
     for (const part of this.#parts) part.afterTasks?.(draft, pass);
     if (driveRotation(draft)) pass.notices.push(ROOT_CHANGED);
     const keys = driveGossipKeys(draft, { nowMs: pass.nowMs, random, sha256 }, isPresent);
@@ -99,65 +104,51 @@ export class Reconciler {
 
 /**
  * Moves the tasks one step toward the desired state. Level-triggered: it needs no history, can run
- * at any time, and writes nothing after convergence. `unchanged` never affects the result.
+ * at any time, and writes nothing after convergence. `memory` never affects the result.
  */
-export function reconcile(draft: Draft, pass: ReconcilePass, unchanged: UnchangedServices): void {
+export function reconcile(draft: Draft, pass: ReconcilePass, memory: PassMemory): void {
   const nodes: ReadonlyMap<string, NodeRecord> = new Map(
     Array.from(draft.all('nodes'), (node) => [node.id, node]),
   );
   orphanTasks(draft, nodes, pass);
   const volumes = new VolumeLedger(draft, nodes, pass.nowMs);
-  volumes.update(); // Planning retires and deletes the tasks that this reads.
-  const services: ReadonlyMap<string, ServiceRecord> = new Map(
-    Array.from(draft.all('services'), (service) => [service.id, service]),
-  );
-  planServices(
-    { draft, nodes, evicted: evictedTasks(draft, nodes, services), pass },
-    services,
-    unchanged,
-  );
+  // Planning retires and deletes the tasks that this reads.
+  memory.volumes.work(draft, (names) => volumes.update(names));
+  memory.addOverdue(pass);
+  memory.services.work(draft, (serviceIds) => {
+    const evicted = evictedTasks(draft, nodes, serviceIds);
+    for (const { serviceId } of evicted.values()) {
+      serviceIds.add(serviceId);
+      memory.services.add(serviceId); // Only a service that is due finds its evicted tasks.
+    }
+    planServices({ draft, nodes, evicted, pass }, serviceIds, memory);
+  });
+  pass.wakeAt(memory.nextAtMs);
   dropRemovedNetworks(draft);
   openStartGates(draft, nodes, pass);
   allocateTasks(draft, pass);
-  scheduleTasks({ draft, pass, volumes }, nodes);
+  try {
+    scheduleTasks({ draft, pass, volumes }, nodes, memory.loads);
+  } finally {
+    memory.loads.forgetUncommitted(draft);
+  }
   rejectFailedTemplates(draft, pass);
 }
 
-/** Deletes obsolete tasks and plans the rest. Skips services that are known to need no work. */
-function planServices(
-  plan: Planning,
-  services: ReadonlyMap<string, ServiceRecord>,
-  unchanged: UnchangedServices,
-): void {
-  const { draft, evicted, nodes, pass } = plan;
-  const tasksByService = Map.groupBy(draft.all('tasks'), (task) => task.serviceId);
-  unchanged.begin(nodes, pass);
-  const due: { readonly inputs: ServiceInputs; readonly isReaped: boolean }[] = [];
-  for (const serviceId of new Set([...services.keys(), ...tasksByService.keys()])) {
-    const tasks = tasksByService.get(serviceId) ?? [];
-    const inputs = { serviceId, service: services.get(serviceId), tasks };
-    const untilMs = tasks.some(({ id }) => evicted.has(id))
-      ? undefined
-      : unchanged.untilMs(inputs, pass.nowMs);
-    if (untilMs !== undefined) {
-      pass.wakeAt(untilMs);
-      continue;
-    }
-    const changes = draft.changes;
-    reapTasks(draft, inputs, nodes, pass); // Reap tasks first to free their addresses.
-    due.push({ inputs, isReaped: draft.changes !== changes });
+/** Deletes obsolete tasks and plans the rest. The service that has changed first goes first. */
+function planServices(plan: Planning, serviceIds: Iterable<string>, memory: PassMemory): void {
+  const { draft, nodes, pass } = plan;
+  const ordered = Array.from(serviceIds, (id) => ({
+    id,
+    revision: draft.revisionOf(recordKey('services', id)) || Number.MAX_SAFE_INTEGER,
+  })).sort((a, b) => a.revision - b.revision || (a.id < b.id ? -1 : 1));
+  // Reap tasks first to free their addresses.
+  for (const { id } of ordered) reapTasks(draft, id, nodes, pass);
+  for (const { id } of ordered) {
+    const service = draft.peek('services', id);
+    const untilMs = pass.wakesOf(() => service && planService(plan, service));
+    memory.planAgainAt(id, untilMs);
   }
-  for (const { inputs, isReaped } of due) {
-    const { service, tasks } = inputs;
-    const changes = draft.changes;
-    const untilMs = pass.wakesOf(() => {
-      if (service !== undefined) planService(plan, service);
-    });
-    const isUnchanged = !isReaped && draft.changes === changes;
-    if (isUnchanged && !tasks.some(({ id }) => evicted.has(id)))
-      unchanged.remember(inputs, untilMs);
-  }
-  unchanged.end((serviceId) => services.has(serviceId) || tasksByService.has(serviceId));
 }
 
 /**
@@ -167,8 +158,8 @@ function planServices(
 function allocateTasks(draft: Draft, pass: ReconcilePass): void {
   // A full network stays full until this pass ends.
   const refusals = new Map<string, string>();
-  for (const task of [...draft.all('tasks')]) {
-    if (task.status.state !== 'new' || !isLive(task)) continue;
+  for (const task of [...draft.select(TASKS_BY_STATE, 'new')]) {
+    if (!isLive(task)) continue;
     const networks = task.networkIds.join(' ');
     const refusal = refusals.get(networks);
     if (refusal !== undefined) {

@@ -2,12 +2,14 @@ import { attributeOf } from '../../protocol/constraints.ts';
 import { isPresent } from '../objects/node-absence.ts';
 import { commonOffsetMs, hasWrongClock } from '../objects/sick-nodes.ts';
 import { taskName } from '../state/lookup.ts';
+import { TASKS_BY_STATE } from '../state/record-indexes.ts';
 import type { NodeRecord, TaskRecord, TaskStatus } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
 import { isLive, withStatus } from '../state/task-states.ts';
-import { type Candidate, candidateOf, occupy } from './candidates.ts';
+import { type Candidate, occupy } from './candidates.ts';
 import { claimGeneric } from './generic-resources.ts';
 import { Refusals } from './node-filters.ts';
+import type { NodeLoads } from './node-loads.ts';
 import type { ReconcilePass } from './reconcile-pass.ts';
 import { countFailures, type FailureCount, withoutFailedStarts } from './slot-failures.ts';
 import { withCheckedTemplates } from './template-checks.ts';
@@ -35,16 +37,17 @@ interface Scheduling {
 export function scheduleTasks(
   scheduling: Scheduling,
   nodes: ReadonlyMap<string, NodeRecord>,
+  loads: NodeLoads,
 ): void {
   const { draft, pass } = scheduling;
-  const tasks = [...draft.all('tasks')];
-  const pending = tasks.filter((task) => task.status.state === 'pending' && isLive(task));
+  const pending = [...draft.select(TASKS_BY_STATE, 'pending')].filter(isLive);
   if (pending.length === 0) return;
-  const byNode = Map.groupBy(tasks, (task) => task.nodeId);
-  const candidates = new Map(
-    Array.from(nodes.values(), (node) => [node.id, candidateOf(node, byNode.get(node.id) ?? [])]),
+  const candidates = loads.candidates(draft, nodes);
+  const serviceIds = [...new Set(pending.map(({ serviceId }) => serviceId))];
+  const failures = countFailures(
+    serviceIds.flatMap((id) => [...draft.tasksOfService(id)]),
+    pass.nowMs,
   );
-  const failures = countFailures(tasks, pass.nowMs);
   const commonMs = commonOffsetMs(nodes.values());
   pending.sort(
     (a, b) => a.createdAtMs - b.createdAtMs || a.slot - b.slot || (a.id < b.id ? -1 : 1),

@@ -58,6 +58,7 @@ export function countFailures(tasks: readonly TaskRecord[], nowMs: number): Fail
   for (const task of tasks.filter(isLive)) {
     for (const { nodeId } of recentFailures(task, nowMs)) increment(counts, keyOf(task, nodeId));
   }
+  if (counts.size === 0) return () => 0;
   return (task, nodeId) => {
     const count = counts.get(keyOf(task, nodeId)) ?? 0;
     return count >= FAILURES_MAX ? count : 0;

@@ -7,6 +7,7 @@ import {
 import { isPresent } from '../objects/node-absence.ts';
 import { drainAndStopMsOf } from '../objects/task-stops.ts';
 import { taskName } from '../state/lookup.ts';
+import { subsetOf } from '../state/record-indexes.ts';
 import type { NodeRecord, TaskRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
 import { isFinished, isLive, withStatus } from '../state/task-states.ts';
@@ -15,6 +16,8 @@ import type { ReconcilePass } from './reconcile-pass.ts';
 /** Time by which a stop may be overdue before the successor starts (swarmkit `restart.go`). */
 const OVERDUE_MS = 60_000;
 
+const WAITING_TASKS = subsetOf('tasks', ({ desiredState }) => desiredState === 'ready');
+
 /** Starts each `ready` task after its delay and its predecessor's stop. */
 export function openStartGates(
   draft: Draft,
@@ -22,8 +25,8 @@ export function openStartGates(
   pass: ReconcilePass,
 ): void {
   const { nowMs } = pass;
-  for (const task of [...draft.all('tasks')]) {
-    if (task.desiredState !== 'ready' || awaitsPredecessor(draft, task, nodes, pass)) continue;
+  for (const task of [...draft.select(WAITING_TASKS)]) {
+    if (awaitsPredecessor(draft, task, nodes, pass)) continue;
     const startAtMs = startTimeOf(task, nowMs);
     if (startAtMs > nowMs) pass.wakeAt(startAtMs);
     else {

@@ -8,6 +8,7 @@ import {
   templateNodeOf,
 } from '../objects/task-templates.ts';
 import { templatesOf } from '../spec/templates.ts';
+import { subsetOf } from '../state/record-indexes.ts';
 import type { NodeRecord, TaskRecord, TaskTemplates } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
 import { isFinished, occupiesNode, withStatus } from '../state/task-states.ts';
@@ -23,6 +24,12 @@ const NODE_BYTES_MAX = 32 * 1024 * 1024;
  * pause when the node opens a session.
  */
 const NODE_STEPS_MAX = 2_500_000;
+
+const TASKS_TO_REJECT = subsetOf(
+  'tasks',
+  ({ templates, desiredState, status }) =>
+    templates?.error !== undefined && desiredState !== 'ready' && !isFinished(status.state),
+);
 
 /** Tries a task's templates on `node`. Returns undefined if it must wait for the next pass. */
 export function withCheckedTemplates(
@@ -76,10 +83,8 @@ function requireRoom(draft: Draft, node: NodeRecord, added: TaskTemplates): void
  * restart delay also slows a loop of rejections.
  */
 export function rejectFailedTemplates(draft: Draft, pass: ReconcilePass): void {
-  for (const task of [...draft.all('tasks')]) {
-    const err = task.templates?.error;
-    if (err === undefined || task.desiredState === 'ready' || isFinished(task.status.state))
-      continue;
+  for (const task of [...draft.select(TASKS_TO_REJECT)]) {
+    const err = task.templates?.error ?? '';
     finishTask(
       draft,
       withStatus(task, { state: 'rejected', message: 'preparing', err }, pass.nowMs),

@@ -32,7 +32,7 @@ export type PartWork = object & {
   afterTasks?(draft: Draft, pass: ReconcilePass): void;
   /** Runs when a pass is committed, with the store revision that the pass has read. */
   reconciled?(revision: number): void;
-  /** Returns the fields to replace. Runs for each node and update, so it must cache. */
+  /** Returns the fields to replace. Runs for each update. A map that is unchanged must keep its identity. */
   assign?(plain: SharedAssignments): Partial<SharedAssignments>;
   /** Receives each status report, before it is stored. */
   reported?(nodeId: string, report: StatusReport): void;

@@ -1,7 +1,6 @@
 import {
   type BoundVolume,
   UNKNOWN_TIME,
-  type VolumeBinding,
   type VolumeUse,
 } from '../../protocol/messages/volume-reports.ts';
 import { keepsVolumes } from '../../protocol/options/volume-labels.ts';
@@ -12,11 +11,14 @@ import {
   isSameSlot,
   nameOnNode,
   reportedVolume,
+  TASKS_BY_VOLUME,
   volumesOf,
 } from '../objects/task-volumes.ts';
+import { allTasksOfService } from '../state/cluster-state.ts';
+import { SERVICES_BY_NAME } from '../state/record-indexes.ts';
 import type { NodeRecord, ServiceRecord, TaskRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
-import { isLive, newestFirst, slotKeyOf, stateOrder } from '../state/task-states.ts';
+import { isLive, newestFirst, occupiesNode, slotKeyOf, stateOrder } from '../state/task-states.ts';
 import type {
   VolumeClaim,
   VolumeCopy,
@@ -36,27 +38,17 @@ export class VolumeLedger {
   readonly #draft: Draft;
   readonly #nodes: ReadonlyMap<string, NodeRecord>;
   readonly #nowMs: number;
-  readonly #volumes: Map<string, VolumeRecord>;
-  /** Volumes, as `NAME NODE-ID`, that a node reports as remote. BOUNDED by the tasks' mounts. */
-  readonly #remote = new Set<string>();
   /** Cache of the occupied slots by service name. BOUNDED by the services. */
   readonly #slots = new Map<string, ReadonlySet<number | undefined>>();
-  /** Time of the last binding by volume, which no node may have reported yet. BOUNDED by the mounts. */
-  readonly #boundAtMs = new Map<string, number>();
-  readonly #services: ReadonlyMap<string, ServiceRecord>;
 
   constructor(draft: Draft, nodes: ReadonlyMap<string, NodeRecord>, nowMs: number) {
     this.#draft = draft;
     this.#nodes = nodes;
     this.#nowMs = nowMs;
-    this.#volumes = new Map(Array.from(draft.all('volumes'), (volume) => [volume.id, volume]));
-    this.#services = new Map(
-      Array.from(draft.all('services'), (one) => [one.spec.Name ?? '', one]),
-    );
   }
 
   copiesOf(name: string): readonly VolumeCopy[] {
-    return this.#volumes.get(name)?.copies ?? [];
+    return this.#draft.peek('volumes', name)?.copies ?? [];
   }
 
   copyOn(name: string, nodeId: string | undefined): VolumeCopy | undefined {
@@ -64,12 +56,14 @@ export class VolumeLedger {
   }
 
   serviceNamed(name: string): ServiceRecord | undefined {
-    return this.#services.get(name);
+    const [service] = this.#draft.select(SERVICES_BY_NAME, name);
+    return service;
   }
 
   /** Lists the names of the volumes that tie a task to a node. */
   boundVolumesOf(task: TaskRecord): string[] {
-    const labels = this.#services.get(task.serviceName)?.spec.Labels ?? task.serviceLabels;
+    if (volumesOf(task).length === 0) return [];
+    const labels = this.serviceNamed(task.serviceName)?.spec.Labels ?? task.serviceLabels;
     const volumes = keepsVolumes(labels) ? volumesOf(task) : [];
     return volumes.filter(({ isLocal }) => isLocal).map(({ name }) => name);
   }
@@ -78,7 +72,7 @@ export class VolumeLedger {
   hasSlot({ service, slot }: VolumeClaim): boolean {
     let slots = this.#slots.get(service);
     if (slots === undefined) {
-      const tasks = [...this.#draft.tasksOfService(this.#services.get(service)?.id ?? '')];
+      const tasks = [...this.#draft.tasksOfService(this.serviceNamed(service)?.id ?? '')];
       const held = tasks.filter((task) => isLive(task) || task.isFinal);
       slots = new Set(held.map((task) => claimOf(task).slot));
       this.#slots.set(service, slots);
@@ -86,9 +80,14 @@ export class VolumeLedger {
     return slots.has(slot);
   }
 
-  /** Updates the records from the nodes and tasks, also from tasks that an older leader placed. */
-  update(): void {
-    for (const { id, copies } of [...this.#volumes.values()]) {
+  /**
+   * Updates the records of some volumes from the nodes and tasks, also from tasks that an older
+   * leader placed.
+   */
+  update(names: ReadonlySet<string>): void {
+    if (names.size === 0) return;
+    for (const id of [...names].sort()) {
+      const copies = this.copiesOf(id);
       for (const { nodeId, claims } of copies) {
         for (const claim of claims) if (claim.firstTaskId) this.#settle(id, nodeId, claim);
       }
@@ -96,13 +95,12 @@ export class VolumeLedger {
       for (const copy of this.copiesOf(id)) this.#abandonOld(id, copy);
       for (const copy of this.copiesOf(id)) this.#forgetDeleted(id, copy);
     }
-    const placed = [...this.#draft.all('tasks')].filter(
-      (task) => volumesOf(task).length > 0 && usesVolumes(task),
-    );
-    for (const task of placed) {
-      this.#dropRemote(task);
-      if (task.binding !== undefined) this.#noteBinding(task.binding);
-    }
+    const users = [...names].flatMap((name) => [...this.#draft.select(TASKS_BY_VOLUME, name)]);
+    const placed = [...new Set(users.map(({ serviceId }) => serviceId))]
+      .flatMap((serviceId) => allTasksOfService(this.#draft, serviceId))
+      .filter((task) => volumesOf(task).length > 0 && usesVolumes(task))
+      .sort((a, b) => a.createdAtMs - b.createdAtMs || a.slot - b.slot || (a.id < b.id ? -1 : 1));
+    for (const task of placed) this.#dropRemote(task);
     const owners = placed.filter(({ isOneOff }) => !isOneOff);
     for (const task of owners) this.#reclaim(task);
     for (const tasks of Map.groupBy(owners, (t) => `${t.serviceId} ${slotKeyOf(t)}`).values()) {
@@ -124,20 +122,30 @@ export class VolumeLedger {
         .flatMap((name) => this.copiesOf(name))
         .flatMap(({ claims }) => claims.map(boundAtOf)),
       ...uses.filter(({ id }) => names.includes(id)).map(boundAtOf),
-      ...names.map((name) => this.#boundAtMs.get(name) ?? 0),
+      // No node may have reported these bindings yet.
+      ...names.map((name) => this.#lastBindingMs(name)),
     ].reduce((atMs, earlierMs) => Math.max(atMs, earlierMs + 1), this.#nowMs);
     this.#claim(task, boundAtMs);
     const volumes = volumesOf(task)
       .filter(({ isLocal }) => isLocal)
       .map(({ name, target }) => this.#boundVolume(task, name, target));
     this.#draft.save('tasks', { ...task, binding: { boundAtMs, volumes } });
-    this.#noteBinding({ boundAtMs, volumes });
   }
 
-  #noteBinding({ boundAtMs, volumes }: VolumeBinding): void {
-    for (const { id } of volumes) {
-      this.#boundAtMs.set(id, Math.max(boundAtMs, this.#boundAtMs.get(id) ?? 0));
+  #lastBindingMs(name: string): number {
+    let lastMs = 0;
+    for (const { binding } of this.#draft.select(TASKS_BY_VOLUME, name)) {
+      if (binding?.volumes.some(({ id }) => id === name))
+        lastMs = Math.max(lastMs, binding.boundAtMs);
     }
+    return lastMs;
+  }
+
+  #isRemote(name: string, node: NodeRecord): boolean {
+    return [...this.#draft.select(TASKS_BY_VOLUME, name)].some(
+      (task) =>
+        task.nodeId === node.id && occupiesNode(task) && task.status.remoteVolumes?.includes(name),
+    );
   }
 
   #boundVolume(task: TaskRecord, id: string, target: string): BoundVolume {
@@ -218,7 +226,6 @@ export class VolumeLedger {
     if (node === undefined) return;
     const claim = { ...claimOf(task), boundAtMs };
     for (const name of this.boundVolumesOf(task)) {
-      if (this.#remote.has(`${name} ${node.id}`)) continue;
       const copy = this.copyOn(name, node.id);
       const { claims = [] } = copy ?? {};
       // Jobs and one-off tasks only claim a copy that they start, and can write to.
@@ -226,6 +233,7 @@ export class VolumeLedger {
       const isVisit = task.jobIteration !== undefined || task.isOneOff;
       const isGuest = isVisit && (claims.length > 0 || !isWriter);
       if (isGuest || claims.some((other) => isSameSlot(other, claim))) continue;
+      if (this.#isRemote(name, node)) continue;
       const added = [...claims, { ...claim, firstTaskId: task.id }];
       const others = this.copiesOf(name).filter((other) => other !== copy);
       // A restored task counts as running until its node reports, even if its slot has moved on.
@@ -244,7 +252,7 @@ export class VolumeLedger {
   /** Marks a copy whose services were removed under an older version, which marks none. */
   #abandonOld(name: string, copy: VolumeCopy): void {
     if (copy.isAbandoned || copy.createdAtMs !== undefined || copy.claims.length === 0) return;
-    if (copy.claims.some((claim) => claim.boundAtMs || this.#services.has(claim.service))) return;
+    if (copy.claims.some((claim) => claim.boundAtMs || this.serviceNamed(claim.service))) return;
     this.#edit(name, copy.nodeId, () => ({ ...copy, isAbandoned: true }));
   }
 
@@ -260,10 +268,7 @@ export class VolumeLedger {
   /** Forgets the volumes that a task's node has found on remote storage, whoever claims them. */
   #dropRemote(task: TaskRecord): void {
     const { nodeId = '', status } = task;
-    for (const name of status.remoteVolumes ?? []) {
-      this.#remote.add(`${name} ${nodeId}`);
-      this.#edit(name, nodeId, () => undefined);
-    }
+    for (const name of status.remoteVolumes ?? []) this.#edit(name, nodeId, () => undefined);
   }
 
   /** Confirms a new claim once its task may have written, or ends it if the task never will. */
@@ -287,7 +292,7 @@ export class VolumeLedger {
     const stays = (other: VolumeClaim): boolean =>
       other.service === service
         ? this.hasSlot(other)
-        : this.#services.get(other.service)?.job === undefined;
+        : this.serviceNamed(other.service)?.job === undefined;
     this.#edit(name, nodeId, (copy) => ({ ...copy, claims: copy.claims.filter(stays) }));
   }
 
@@ -319,7 +324,7 @@ export class VolumeLedger {
 
   #bounded(claims: readonly VolumeClaim[]): VolumeClaim[] {
     const names = [...new Set(claims.map(({ service }) => service))];
-    const oldest = names.filter((one) => !this.#services.has(one)).slice(0, -REMOVED_SERVICES_MAX);
+    const oldest = names.filter((one) => !this.serviceNamed(one)).slice(0, -REMOVED_SERVICES_MAX);
     return claims.filter(({ service }) => !oldest.includes(service));
   }
 
@@ -362,14 +367,15 @@ export class VolumeLedger {
   }
 
   #forgetOldest(): void {
-    const surplus = this.#volumes.size - VOLUMES_MAX;
+    const volumes = [...this.#draft.all('volumes')];
+    const surplus = volumes.length - VOLUMES_MAX;
     if (surplus <= 0) return;
-    const tasks = [...this.#draft.all('tasks')];
-    const mounted = new Set(tasks.flatMap(volumesOf).map(({ name }) => name));
     const hasService = ({ claims }: VolumeCopy): boolean =>
-      claims.some(({ service }) => this.#services.has(service));
+      claims.some(({ service }) => this.serviceNamed(service) !== undefined);
     const rank = ({ copies }: VolumeRecord): number => Number(copies.some(hasService));
-    const unused = [...this.#volumes.values()].filter(({ id }) => !mounted.has(id));
+    const unused = volumes.filter(
+      ({ id }) => [...this.#draft.select(TASKS_BY_VOLUME, id)].length === 0,
+    );
     unused.sort((a, b) => rank(a) - rank(b) || a.updatedAtMs - b.updatedAtMs);
     for (const { id } of unused.slice(0, surplus)) this.#save(id, []);
   }
@@ -385,14 +391,8 @@ export class VolumeLedger {
   }
 
   #save(id: string, copies: readonly VolumeCopy[]): void {
-    if (copies.length === 0) {
-      this.#volumes.delete(id);
-      this.#draft.drop('volumes', id);
-      return;
-    }
-    const volume = { id, updatedAtMs: this.#nowMs, copies };
-    this.#volumes.set(id, volume);
-    this.#draft.save('volumes', volume);
+    if (copies.length === 0) this.#draft.drop('volumes', id);
+    else this.#draft.save('volumes', { id, updatedAtMs: this.#nowMs, copies });
   }
 }
 

@@ -1,4 +1,5 @@
 import { toBase64 } from '../../core/base64.ts';
+import { isSameJson } from '../../core/json-values.ts';
 import { formatHostPort } from '../../core/net/ip.ts';
 import type { Assignments } from '../../protocol/assignment-changes.ts';
 import { NAMESPACE_LABEL } from '../../protocol/docker/namespace.ts';
@@ -14,7 +15,6 @@ import { denyByDefaultOf } from '../../protocol/options/traffic-rules.ts';
 import { NODE_FEATURES } from '../../protocol/options/version-gates.ts';
 import type {
   ContentAssignment,
-  LivenessAssignment,
   NetworkAssignment,
   NodeAssignment,
   ServiceAssignment,
@@ -26,10 +26,18 @@ import { CONTENT_TABLES, isTemplate } from '../spec/content-spec.ts';
 import { isEncrypted, isFastPathOff, isReachedByHosts } from '../spec/network-spec.ts';
 import { filesOf } from '../spec/task-files.ts';
 import { clusterOf, hostReachOf } from '../state/cluster.ts';
-import type { ClusterState, StateView } from '../state/cluster-state.ts';
+import {
+  allTasksOfService,
+  type ClusterState,
+  type RecordChange,
+  type StateView,
+  versionsOf,
+} from '../state/cluster-state.ts';
 import { httpNetworkOf } from '../state/lookup.ts';
-import { REMOVALS_KEY, type TableName, type Tables } from '../state/record-keys.ts';
+import { indexOf, subsetOf } from '../state/record-indexes.ts';
+import { REMOVALS_KEY } from '../state/record-keys.ts';
 import type {
+  AuthorityRecord,
   ClusterRecord,
   ContentRecord,
   NetworkRecord,
@@ -41,6 +49,7 @@ import type {
 import { isFinished, isLive, wasDispatched } from '../state/task-states.ts';
 import { authorityOf, certificateAssignment } from '../trust/cluster-ca.ts';
 import { gossipKeysOf, gossipSettingsOf } from '../trust/gossip-keys.ts';
+import { AssignmentTable } from './assignment-table.ts';
 import { diskAssignment, neededImages } from './disk-assignment.ts';
 import { wantedDevices } from './host-assignment.ts';
 import { portAssignment } from './task-assignment.ts';
@@ -49,127 +58,227 @@ import { expandedAssignment, type LazyContent, renderedContents } from './templa
 /** Maximum number of gossip seeds sent to a node. One reachable seed is enough to join. */
 const GOSSIP_SEEDS_MAX = 8;
 
-/** Converts each record only once, so that all nodes share it and can compare by identity. */
+const INGRESS_NETWORKS = subsetOf('networks', ({ ingress }) => ingress);
+const TASKS_BY_CONTENT = indexOf('tasks', ({ spec }) =>
+  filesOf(spec.ContainerSpec).map(({ contentId }) => contentId),
+);
+
+export interface AssignmentSources {
+  /** Returns the `host:port` of every manager. */
+  readonly managers: () => readonly string[];
+  readonly parts: readonly PartWork[];
+}
+
+type OwnAssignments = Pick<Assignments, 'tasks' | 'contents'>;
+type NodeFields = 'nodeId' | 'ingressAddress' | 'ingressAddress6' | 'certificate' | 'gossipSeeds';
+
+/** Assignments of every node, with the sources of the fields that differ by node. */
+interface Common extends Pick<SharedAssignments, 'proxyContents'> {
+  readonly fields: Omit<Assignments, NodeFields | keyof OwnAssignments>;
+  readonly authority: AuthorityRecord;
+  readonly seeds: readonly Seed[];
+}
+
+interface Seed {
+  readonly id: string;
+  readonly address: string;
+}
+
+/** Last assignments of a node, with the inputs from which they were built. */
+interface Built {
+  readonly node: NodeRecord;
+  readonly common: Common;
+  readonly assignments: Assignments;
+}
+
+/**
+ * Builder of the nodes' assignments, which converts only what has changed. Whatever is unchanged
+ * keeps its identity, and all nodes share the common parts, so sessions compare by identity. A new
+ * builder gives equal results.
+ */
 export class AssignmentBuilder {
   readonly #view: ClusterState;
-  /** Assignments that every node receives, cached until their table changes. */
-  readonly #shared = new Map<TableName, SharedTable>();
-  readonly #managers: () => readonly string[];
-  readonly #parts: readonly PartWork[];
-  #networks = new WeakMap<NetworkRecord, NetworkAssignment>();
-  /** Value of the cluster setting with which the cached networks were built. */
-  #hostReach: boolean | undefined;
-  readonly #services = new WeakMap<ServiceRecord, ServiceAssignment>();
+  readonly #sources: AssignmentSources;
+  readonly #networks: AssignmentTable<'networks', NetworkAssignment>;
+  readonly #services: AssignmentTable<'services', ServiceAssignment>;
+  readonly #nodes: AssignmentTable<'nodes', NodeAssignment>;
   readonly #tasks = new WeakMap<TaskRecord, TaskAssignment>();
-  readonly #nodes = new WeakMap<NodeRecord, NodeAssignment>();
-  /** Cached gossip seeds, with the revision of the nodes. */
-  #seeds: { readonly changedAt: number; readonly nodes: readonly NodeRecord[] } | undefined;
-  /** Cached verdict on the nodes, with the records from which it was computed. */
-  #liveness:
-    | {
-        readonly changedAt: number;
-        readonly cluster: ClusterRecord;
-        readonly assignment: LivenessAssignment;
-      }
-    | undefined;
+  /** Results by node ID, until the node or one of its tasks changes. BOUNDED by the nodes. */
+  readonly #built = new Map<string, Built>();
+  /** Value of the cluster setting with which the networks were built. */
+  #hostReach: boolean | undefined;
+  #common: Common | undefined;
+  /** Revision of the state that `#common` reflects. Undefined if another source has changed. */
+  #commonAt: number | undefined;
+  /** Facts that follow from all nodes, until one changes. */
+  #survey: { readonly seeds: readonly Seed[]; readonly downNodeIds: readonly string[] } | undefined;
 
-  /** @param managers - Returns the `host:port` of every manager. */
-  constructor(view: ClusterState, managers: () => readonly string[], parts: readonly PartWork[]) {
+  /** Follows `view` until `signal` aborts. */
+  constructor(view: ClusterState, signal: AbortSignal, sources: AssignmentSources) {
     this.#view = view;
-    this.#managers = managers;
-    this.#parts = parts;
+    this.#sources = sources;
+    this.#networks = new AssignmentTable(view, signal, 'networks', (network) =>
+      networkAssignment(network, clusterOf(view)),
+    );
+    this.#services = new AssignmentTable(view, signal, 'services', (service) => {
+      const [ingress] = view.select(INGRESS_NETWORKS);
+      return serviceAssignment(view, service, ingress?.id);
+    });
+    this.#nodes = new AssignmentTable(view, signal, 'nodes', (node) =>
+      hasChannelKey(node) ? nodeAssignment(node) : undefined,
+    );
+    view.follow((change) => this.#forget(change), signal);
+  }
+
+  /** Makes the next build ask the sources again, although the state has not changed. */
+  expire(): void {
+    this.#commonAt = undefined;
+  }
+
+  /** Checks whether a node's own record or tasks have changed since its last build. */
+  hasOwnChanges(nodeId: string): boolean {
+    return !this.#built.has(nodeId);
+  }
+
+  /** Returns an object that keeps its identity until the assignments of all nodes change. */
+  get shared(): object {
+    return this.#currentCommon();
   }
 
   /** @param node - Record from the start of the session. The node may have changed or gone since. */
   build(node: NodeRecord): Assignments {
-    const cluster = clusterOf(this.#view);
+    const common = this.#currentCommon();
+    const known = this.#built.get(node.id);
+    if (known?.common === common) return known.assignments;
     const current = this.#view.find('nodes', node.id);
     const { role, ingressAddress, ingressAddress6 } = current ?? node;
-    this.#noteHostReach(hostReachOf(cluster));
-    const records = [...this.#view.tasksOfNode(node.id)].filter(wasDispatched);
-    const tasks = mapOf(records, (record) =>
-      memoise(this.#tasks, record, (task) => expandedAssignment(task, node)),
-    );
-    const { proxyContents, ...shared } = this.#sharedAssignments();
-    return {
-      leaderFeatures: NODE_FEATURES,
-      clusterId: cluster.id,
+    const { fields, proxyContents, authority, seeds } = common;
+    const hasSameTasks = known !== undefined && known.common.proxyContents === proxyContents;
+    const { tasks, contents } = hasSameTasks ? known.assignments : this.#ownOf(node, proxyContents);
+    const assignments: Assignments = {
+      ...fields,
       nodeId: node.id,
       ingressAddress,
       ingressAddress6,
-      networks: this.#table('networks', (networks) =>
-        mapOf(networks, (record) =>
-          memoise(this.#networks, record, (network) => networkAssignment(network, cluster)),
-        ),
-      ),
-      ...shared,
       tasks,
-      contents: this.#contentsOf(records, node, proxyContents),
+      contents,
+      certificate: certificateAssignment(authority, role),
+      gossipSeeds: seeds
+        .filter(({ id }) => id !== node.id)
+        .slice(0, GOSSIP_SEEDS_MAX)
+        .map(({ address }) => address),
+      // A removed node's session ends a moment later, and must not carry the next key.
+      gossipKeys: current && fields.gossipKeys,
+    };
+    if (current !== undefined) this.#built.set(node.id, { node, common, assignments });
+    return assignments;
+  }
+
+  #forget(change: RecordChange): void {
+    const { table, id } = change;
+    if (table === 'nodes') {
+      this.#survey = undefined;
+      this.#built.delete(id);
+    } else if (table === 'tasks') {
+      if (!this.#keepsAssignment(change.before, change.after))
+        this.#forgetNodesOf(versionsOf(change));
+    } else if (table === 'services') {
+      const hasAuths = versionsOf(change).some(({ registryAuths }) => registryAuths !== undefined);
+      if (hasAuths) this.#forgetNodesOf(allTasksOfService(this.#view, id));
+    } else if (table === 'secrets' || table === 'configs') {
+      this.#forgetNodesOf(this.#view.select(TASKS_BY_CONTENT, id));
+    }
+  }
+
+  /** Checks for a change that the task's node need not learn, such as most of its own reports. */
+  #keepsAssignment(before: TaskRecord | undefined, after: TaskRecord | undefined): boolean {
+    const known = this.#built.get(before?.nodeId ?? '');
+    if (known === undefined || before === undefined || after?.nodeId !== known.node.id)
+      return false;
+    if (!wasDispatched(after) || needsContents(before) !== needsContents(after)) return false;
+    const sent = known.assignments.tasks.get(after.id);
+    if (sent === undefined || !isSameJson(sent, expandedAssignment(after, known.node)))
+      return false;
+    this.#tasks.set(after, sent);
+    return true;
+  }
+
+  #forgetNodesOf(tasks: Iterable<TaskRecord>): void {
+    for (const { nodeId = '' } of tasks) this.#built.delete(nodeId);
+  }
+
+  #ownOf(node: NodeRecord, proxy: SharedAssignments['proxyContents']): OwnAssignments {
+    const records = [...this.#view.tasksOfNode(node.id)].filter(wasDispatched);
+    const tasks = new Map<string, TaskAssignment>();
+    for (const record of records) {
+      const task = this.#tasks.get(record) ?? expandedAssignment(record, node);
+      this.#tasks.set(record, task);
+      tasks.set(record.id, task);
+    }
+    return { tasks, contents: this.#contentsOf(records, node, proxy) };
+  }
+
+  #currentCommon(): Common {
+    const known = this.#common;
+    if (known !== undefined && this.#commonAt === this.#view.revision) return known;
+    const { proxyContents, ...shared } = this.#sharedAssignments();
+    const { seeds, downNodeIds } = this.#surveyNodes();
+    const fields = keepEqual(known?.fields, { ...this.#clusterFields(downNodeIds), ...shared });
+    const authority = authorityOf(this.#view);
+    const isSame =
+      known?.fields === fields &&
+      known.proxyContents === proxyContents &&
+      known.authority === authority &&
+      isSameJson(known.seeds, seeds);
+    this.#common = isSame
+      ? known
+      : { fields, ...(proxyContents && { proxyContents }), authority, seeds };
+    this.#commonAt = this.#view.revision;
+    return this.#common;
+  }
+
+  #clusterFields(downNodeIds: readonly string[]): Omit<Common['fields'], keyof SharedAssignments> {
+    const cluster = clusterOf(this.#view);
+    if (hostReachOf(cluster) !== this.#hostReach) this.#networks.expire();
+    this.#hostReach = hostReachOf(cluster);
+    return {
+      leaderFeatures: NODE_FEATURES,
+      clusterId: cluster.id,
+      networks: this.#networks.current(),
       encryption: encryptionOf(cluster),
       disk: diskAssignment(cluster),
-      managers: this.#managers(),
-      certificate: certificateAssignment(authorityOf(this.#view), role),
-      gossipSeeds: this.#seedsFor(node),
+      managers: this.#sources.managers(),
       gossip: gossipSettingsOf(this.#view, cluster),
-      // A removed node's session ends a moment later, and must not carry the next key.
-      gossipKeys: current && gossipKeysOf(this.#view),
+      gossipKeys: gossipKeysOf(this.#view),
       recovery: cluster.recovery,
-      liveness: this.#livenessOf(cluster),
+      liveness: { downNodeIds, ...graceTimesOf(cluster.labels) },
       bannedNodeIds: this.#view.get(REMOVALS_KEY)?.nodeIds,
     };
   }
 
   #sharedAssignments(): SharedAssignments {
     let shared: SharedAssignments = {
-      services: this.#table('services', (services) => {
-        const ingress = [...this.#view.all('networks')].find((network) => network.ingress)?.id;
-        return mapOf(services, (record) =>
-          memoise(this.#services, record, (service) =>
-            serviceAssignment(this.#view, service, ingress),
-          ),
-        );
-      }),
-      nodes: this.#table('nodes', (nodes) =>
-        mapOf([...nodes].filter(hasChannelKey), (record) =>
-          memoise(this.#nodes, record, nodeAssignment),
-        ),
-      ),
+      services: this.#services.current(),
+      nodes: this.#nodes.current(),
       addresses: undefined,
       rulesRevision: undefined,
     };
-    for (const part of this.#parts) {
-      const fields = part.assign?.(shared);
-      if (fields !== undefined) shared = { ...shared, ...fields };
-    }
+    for (const part of this.#sources.parts) shared = { ...shared, ...part.assign?.(shared) };
     return shared;
   }
 
-  #livenessOf(cluster: ClusterRecord): LivenessAssignment {
-    const changedAt = this.#view.changedAt('nodes');
-    if (this.#liveness?.changedAt !== changedAt || this.#liveness.cluster !== cluster) {
-      const down = [...this.#view.all('nodes')].filter(({ state }) => state === 'down');
-      const downNodeIds = down.map(({ id }) => id).sort();
-      const assignment = { downNodeIds, ...graceTimesOf(cluster.labels) };
-      this.#liveness = { changedAt, cluster, assignment };
-    }
-    return this.#liveness.assignment;
-  }
-
-  #seedsFor({ id }: NodeRecord): string[] {
-    const changedAt = this.#view.changedAt('nodes');
-    if (this.#seeds?.changedAt !== changedAt)
-      this.#seeds = { changedAt, nodes: gossipSeeds(this.#view) };
-    return this.#seeds.nodes
-      .filter((other) => other.id !== id)
-      .slice(0, GOSSIP_SEEDS_MAX)
-      .map((other) => formatHostPort(other.advertiseAddress, other.gossipPort));
-  }
-
-  #noteHostReach(hostReach: boolean): void {
-    if (hostReach === this.#hostReach) return;
-    this.#hostReach = hostReach;
-    this.#networks = new WeakMap();
-    this.#shared.delete('networks');
+  #surveyNodes(): { readonly seeds: readonly Seed[]; readonly downNodeIds: readonly string[] } {
+    this.#survey ??= {
+      seeds: gossipSeeds(this.#view).map(({ id, advertiseAddress, gossipPort }) => ({
+        id,
+        address: formatHostPort(advertiseAddress, gossipPort),
+      })),
+      downNodeIds: [...this.#view.all('nodes')]
+        .filter(({ state }) => state === 'down')
+        .map(({ id }) => id)
+        .sort(),
+    };
+    return this.#survey;
   }
 
   /**
@@ -183,7 +292,7 @@ export class AssignmentBuilder {
   ): ReadonlyMap<string, LazyContent> {
     const contents = new Map<string, LazyContent>();
     for (const task of tasks) {
-      if (!isLive(task) || isFinished(task.status.state)) continue;
+      if (!needsContents(task)) continue;
       for (const { kind, contentId } of filesOf(task.spec.ContainerSpec)) {
         const record = this.#view.find(CONTENT_TABLES[kind], contentId);
         if (record === undefined || isTemplate(record.spec)) continue;
@@ -204,41 +313,24 @@ export class AssignmentBuilder {
     const { registryAuths = [] } = this.#view.find('services', serviceId) ?? {};
     return registryAuths.find(({ id }) => id === registryAuthId);
   }
+}
 
-  /** Converts a table, and caches the result until the table changes. */
-  #table<N extends TableName, A>(
-    table: N,
-    make: (records: Iterable<Tables[N]>) => ReadonlyMap<string, A>,
-  ): ReadonlyMap<string, A> {
-    const changedAt = this.#view.changedAt(table);
-    const known = this.#shared.get(table);
-    // The cast is safe: a table's cached value always comes from the same function.
-    if (known?.changedAt === changedAt) return known.assignments as ReadonlyMap<string, A>;
-    const assignments = make(this.#view.all(table));
-    this.#shared.set(table, { changedAt, assignments });
-    return assignments;
+function needsContents(task: TaskRecord): boolean {
+  return isLive(task) && !isFinished(task.status.state);
+}
+
+/** Returns `next` with the objects of `known` where they are equal, or `known` if all are. */
+function keepEqual<Fields extends object>(known: Fields | undefined, next: Fields): Fields {
+  if (known === undefined) return next;
+  const kept = { ...next };
+  let isSame = true;
+  for (const name in next) {
+    const isEqual =
+      next[name] instanceof Map ? next[name] === known[name] : isSameJson(next[name], known[name]);
+    if (isEqual) kept[name] = known[name];
+    isSame &&= isEqual;
   }
-}
-
-interface SharedTable {
-  readonly changedAt: number;
-  readonly assignments: ReadonlyMap<string, unknown>;
-}
-
-function mapOf<R extends { readonly id: string }, A>(
-  records: Iterable<R>,
-  make: (record: R) => A,
-): ReadonlyMap<string, A> {
-  return new Map(Array.from(records, (record) => [record.id, make(record)]));
-}
-
-function memoise<R extends object, A>(known: WeakMap<R, A>, record: R, make: (record: R) => A): A {
-  let assignment = known.get(record);
-  if (assignment === undefined) {
-    assignment = make(record);
-    known.set(record, assignment);
-  }
-  return assignment;
+  return isSame ? known : kept;
 }
 
 export function networkAssignment(

@@ -27,6 +27,9 @@ import { applyReport, applyRestart, hasChanges } from './status-reports.ts';
 
 /** Delay for batching changes into one update to each node (swarmkit: 100 ms). */
 const ASSIGNMENT_BATCH_MS = 50;
+/** Pause per session between two updates of all nodes, and its limit. Each costs a message per node. */
+const BROADCAST_PAUSE_MS_PER_NODE = 4;
+const BROADCAST_PAUSE_MS_MAX = 1_000;
 /** Maximum jitter of the heartbeat interval, so that nodes do not report in lockstep. */
 const HEARTBEAT_EPSILON_MS = 500;
 
@@ -55,6 +58,9 @@ export class Dispatcher {
   readonly #sessions = new Map<string, Session>();
   readonly #reports: WriteBatcher<QueuedReport>;
   #isUpdatePlanned = false;
+  /** Shared assignments at the last update of all nodes, and the earliest time of the next. */
+  #broadcast: { readonly shared?: object; readonly nextAtMs: number } = { nextAtMs: 0 };
+  #cancelBroadcast: CancelSchedule | undefined;
   #cancelPing: CancelSchedule | undefined;
   /** Interval between the leader's keepalive pings to the nodes, as currently scheduled. */
   #pingMs = 0;
@@ -66,7 +72,7 @@ export class Dispatcher {
     this.admission = new Admission(context, context.isStateShared);
     this.leases = new LeaseRequests(context);
     this.logRelay = new LogRelay(scope, random, (nodeId, message) => this.request(nodeId, message));
-    this.#builder = new AssignmentBuilder(state, managers, parts);
+    this.#builder = new AssignmentBuilder(state, scope.signal, { managers, parts });
     this.#monitor = new NodeMonitor({
       ...context,
       hasSession: (nodeId) => this.#sessions.has(nodeId),
@@ -233,13 +239,32 @@ export class Dispatcher {
 
   /** Sends each node its changed assignments, after a short delay that batches changes. */
   planUpdate(): void {
+    this.#builder.expire();
     if (this.#isUpdatePlanned) return;
     this.#isUpdatePlanned = true;
     this.#after(ASSIGNMENT_BATCH_MS, () => {
       this.#isUpdatePlanned = false;
       this.#monitor.stateChanged();
-      for (const session of this.#sessions.values()) session.update();
+      this.#update();
     });
+  }
+
+  /** In a burst of changes, only the nodes whose own tasks have changed get each update. */
+  #update(): void {
+    const nowMs = this.#context.clock.nowMs();
+    const { shared } = this.#builder;
+    const waitMs = shared === this.#broadcast.shared ? undefined : this.#broadcast.nextAtMs - nowMs;
+    this.#cancelBroadcast?.();
+    if (waitMs !== undefined && waitMs <= 0) {
+      const pauseMs = BROADCAST_PAUSE_MS_PER_NODE * this.#sessions.size;
+      this.#broadcast = { shared, nextAtMs: nowMs + Math.min(pauseMs, BROADCAST_PAUSE_MS_MAX) };
+      for (const session of this.#sessions.values()) session.update();
+      return;
+    }
+    if (waitMs !== undefined) this.#cancelBroadcast = this.#after(waitMs, () => this.#update());
+    for (const [nodeId, session] of this.#sessions) {
+      if (this.#builder.hasOwnChanges(nodeId)) session.update();
+    }
   }
 
   #planPing(): void {

@@ -82,6 +82,7 @@ export class Session {
     if (this.#isBehind) return;
     const before = this.#sent;
     this.#sent = this.#options.assignments();
+    if (this.#sent === before) return;
     if (needsCompleteSet(before, this.#sent)) {
       this.#sendComplete();
       return;
@@ -91,7 +92,13 @@ export class Session {
   }
 
   #sendComplete(): void {
-    this.#send({ kind: 'complete', assignments: completeSet(this.#sent) });
+    const fields = Object.entries(completeSet(this.#sent)).map(
+      ([name, value]) =>
+        `"${name}":${name === 'services' || name === 'nodes' ? sharedJson(value) : JSON.stringify(value)}`,
+    );
+    this.#sendLine(
+      `{"kind":"complete","assignments":{${fields.join()}},"sequence":${this.#sequence}}`,
+    );
   }
 
   /** Sends a keepalive, unless queued messages already show that the connection is alive. */
@@ -116,8 +123,20 @@ export class Session {
   }
 
   #send(message: Unnumbered<SessionMessage>): void {
-    const line = JSON.stringify({ ...message, sequence: this.#sequence });
+    this.#sendLine(JSON.stringify({ ...message, sequence: this.#sequence }));
+  }
+
+  #sendLine(line: string): void {
     this.#sequence += 1;
     this.#controller?.enqueue(this.#encoder.encode(`${line}\n`));
   }
+}
+
+/** Texts of the immutable lists that every session begins with. */
+const TEXTS = new WeakMap<object, string>();
+
+function sharedJson(list: object): string {
+  const text = TEXTS.get(list) ?? JSON.stringify(list);
+  TEXTS.set(list, text);
+  return text;
 }

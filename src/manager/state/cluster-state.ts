@@ -1,5 +1,13 @@
 import type { Store, StoreEntry, StoreEvent } from '../../core/store.ts';
-import { type Key, type TableName, type Tables, tableOfKey } from './record-keys.ts';
+import {
+  type Index,
+  IndexedRecords,
+  MEMBERS,
+  ONE_OFF_TASKS_BY_SERVICE,
+  TASKS_BY_NODE,
+  TASKS_BY_SERVICE,
+} from './record-indexes.ts';
+import { idOfKey, type Key, type TableName, type Tables, tableOfKey } from './record-keys.ts';
 import type { TaskRecord } from './records.ts';
 
 /** Read access to the cluster's objects, in the cache or in an uncommitted transaction. */
@@ -8,14 +16,33 @@ export interface StateView {
   find<N extends TableName>(table: N, id: string): Tables[N] | undefined;
   /** Lists a table in no particular order. */
   all<N extends TableName>(table: N): Iterable<Tables[N]>;
+  /** Lists the records under a key of an index, in the order of `all`. A subset needs no key. */
+  select<N extends TableName>(index: Index<N>, key?: string): Iterable<Tables[N]>;
   /** Lists the tasks of a service, even a deleted one, in no particular order. Omits one-off tasks. */
   tasksOfService(serviceId: string): Iterable<TaskRecord>;
   /** Lists the tasks assigned to a node, in no particular order. */
   tasksOfNode(nodeId: string): Iterable<TaskRecord>;
 }
 
-/** Index of tasks by service ID or node ID. The index is BOUNDED by the number of stored tasks. */
-type TaskIndex = Map<string, Map<string, TaskRecord>>;
+/** Change of one record. `before` is undefined for a new record, and `after` for a deleted one. */
+export type RecordChange = {
+  readonly [N in TableName]: {
+    readonly table: N;
+    readonly id: string;
+    readonly before: Tables[N] | undefined;
+    readonly after: Tables[N] | undefined;
+  };
+}[TableName];
+
+/** Lists the record before and after a change, as far as it exists. */
+export function versionsOf<R>(change: { before: R | undefined; after: R | undefined }): R[] {
+  return [change.before, change.after].filter((record) => record !== undefined);
+}
+
+/** Lists the tasks of a service together with its one-off tasks. */
+export function allTasksOfService(view: StateView, serviceId: string): TaskRecord[] {
+  return [...view.tasksOfService(serviceId), ...view.select(ONE_OFF_TASKS_BY_SERVICE, serviceId)];
+}
 
 /**
  * Cache of the whole cluster store, BOUNDED by its size. Writes reach it through a watch. Records
@@ -42,8 +69,9 @@ export class ClusterState implements StateView {
     'acme-accounts': new Map(),
   };
   readonly #changedAt = new Map<TableName, number>();
-  readonly #tasksByService: TaskIndex = new Map();
-  readonly #tasksByNode: TaskIndex = new Map();
+  /** Indexes that have been used. BOUNDED by the declarations in the code. */
+  readonly #indexes = new Map<Index<TableName>, IndexedRecords<TableName>>();
+  readonly #followers = new Set<(change: RecordChange) => void>();
   readonly #subscribers = new Set<(changes: readonly StoreEvent[]) => void>();
   /** Callers that wait for their write to appear. BOUNDED by the writes in flight. */
   #waiting: { readonly revision: number; readonly resolve: () => void }[] = [];
@@ -137,6 +165,13 @@ export class ClusterState implements StateView {
     signal?.addEventListener('abort', () => this.#subscribers.delete(onChange));
   }
 
+  /** Calls `onChange` for each changed record of a transaction, before the subscribers run. */
+  follow(onChange: (change: RecordChange) => void, signal: AbortSignal): void {
+    if (signal.aborted) return;
+    this.#followers.add(onChange);
+    signal.addEventListener('abort', () => this.#followers.delete(onChange));
+  }
+
   /** Returns the revision of a key's last write, or 0 if the key does not exist. */
   revisionOf(key: string): number {
     return this.#entries.get(key)?.revision ?? 0;
@@ -158,23 +193,52 @@ export class ClusterState implements StateView {
     return this.#tables[table].values();
   }
 
+  select<N extends TableName>(index: Index<N>, key: string = MEMBERS): Iterable<Tables[N]> {
+    return this.#indexed(index).under(key)?.values() ?? [];
+  }
+
+  /** Returns the number of records under a key of an index. */
+  count<N extends TableName>(index: Index<N>, key: string): number {
+    return this.#indexed(index).under(key)?.size ?? 0;
+  }
+
   tasksOfService(serviceId: string): Iterable<TaskRecord> {
-    return this.#tasksByService.get(serviceId)?.values() ?? [];
+    return this.select(TASKS_BY_SERVICE, serviceId);
   }
 
   tasksOfNode(nodeId: string): Iterable<TaskRecord> {
-    return this.#tasksByNode.get(nodeId)?.values() ?? [];
+    return this.select(TASKS_BY_NODE, nodeId);
   }
 
-  #applyTransaction(events: readonly StoreEvent[], revision = revisionOf(events)): void {
+  #indexed<N extends TableName>(index: Index<N>): IndexedRecords<N> {
+    let records = this.#indexes.get(index);
+    if (records === undefined) {
+      records = new IndexedRecords<TableName>(index, this.all(index.table));
+      this.#indexes.set(index, records);
+    }
+    // The cast is safe: an index holds only records of its own table.
+    return records as IndexedRecords<N>;
+  }
+
+  #applyTransaction(stored: readonly StoreEvent[], revision = revisionOf(stored)): void {
     if (revision <= this.#revision) return; // The cache has already applied this store revision.
+    const events = stored.map((event) => this.#withCachedPrevious(event));
     for (const event of events) {
       if (event.kind === 'put') this.#put(event.entry);
       else this.#remove(event.key, event.revision);
     }
     this.#revision = revision;
+    for (const change of events.flatMap(recordChangeOf)) {
+      for (const onChange of this.#followers) onChange(change);
+    }
     for (const onChange of this.#subscribers) onChange(events);
     this.#release();
+  }
+
+  /** The store would have to decrypt and parse the previous value again. */
+  #withCachedPrevious(event: StoreEvent): StoreEvent {
+    const previous = this.#entries.get(event.kind === 'put' ? event.entry.key : event.key);
+    return previous === undefined ? event : { ...event, previous };
   }
 
   #release(): void {
@@ -193,7 +257,7 @@ export class ClusterState implements StateView {
     const record = entry.value as unknown as Tables[TableName];
     this.#markChanged(table, entry.revision);
     (this.#tables[table] as Map<string, Tables[TableName]>).set(record.id, record);
-    if (table === 'tasks') this.#index(record as TaskRecord);
+    for (const [index, records] of this.#indexes) if (index.table === table) records.add(record);
   }
 
   #remove(key: string, revision: number): void {
@@ -205,22 +269,12 @@ export class ClusterState implements StateView {
     const record = entry.value as unknown as Tables[TableName];
     this.#markChanged(table, revision);
     this.#tables[table].delete(record.id);
-    if (table === 'tasks') this.#unindex(record as TaskRecord);
+    for (const [index, records] of this.#indexes) if (index.table === table) records.remove(record);
   }
 
   /** Takes the maximum, because keys are first loaded by name, not by revision. */
   #markChanged(table: TableName, revision: number): void {
     this.#changedAt.set(table, Math.max(revision, this.changedAt(table)));
-  }
-
-  #index(task: TaskRecord): void {
-    if (!task.isOneOff) addTo(this.#tasksByService, task.serviceId, task);
-    if (task.nodeId !== undefined) addTo(this.#tasksByNode, task.nodeId, task);
-  }
-
-  #unindex(task: TaskRecord): void {
-    removeFrom(this.#tasksByService, task.serviceId, task);
-    if (task.nodeId !== undefined) removeFrom(this.#tasksByNode, task.nodeId, task);
   }
 }
 
@@ -230,14 +284,12 @@ function revisionOf([first]: readonly StoreEvent[]): number {
   return first.kind === 'put' ? first.entry.revision : first.revision;
 }
 
-function addTo(index: TaskIndex, key: string, task: TaskRecord): void {
-  const tasks = index.get(key);
-  if (tasks === undefined) index.set(key, new Map([[task.id, task]]));
-  else tasks.set(task.id, task);
-}
-
-function removeFrom(index: TaskIndex, key: string, task: TaskRecord): void {
-  const tasks = index.get(key);
-  tasks?.delete(task.id);
-  if (tasks?.size === 0) index.delete(key);
+/** Returns nothing if the key is in no table. */
+function recordChangeOf(event: StoreEvent): RecordChange | [] {
+  const [key, after] = event.kind === 'put' ? [event.entry.key, event.entry.value] : [event.key];
+  const table = tableOfKey(key);
+  if (table === undefined) return [];
+  const id = idOfKey(key);
+  // The cast is safe: the keys of a table only ever hold objects of its type.
+  return { table, id, before: event.previous?.value, after } as unknown as RecordChange;
 }

@@ -4,6 +4,7 @@ import { ManagerError, notFound, type ObjectKind } from '../../protocol/http/man
 import { HTTP_PROXY_NAME } from '../../protocol/options/http-routes.ts';
 import { CONTENT_TABLES } from '../spec/content-spec.ts';
 import type { StateView } from './cluster-state.ts';
+import { type Index, SERVICES_BY_NAME } from './record-indexes.ts';
 import { nameKey, type TableName, type Tables } from './record-keys.ts';
 import type {
   ContentRecord,
@@ -55,6 +56,7 @@ export function findService(view: StateView, reference: string): ServiceRecord {
     kind: 'service',
     reference,
     nameOf: (s) => s.spec.Name ?? '',
+    byName: SERVICES_BY_NAME,
   });
 }
 
@@ -83,6 +85,8 @@ interface Lookup<N extends TableName> {
   readonly kind: ObjectKind;
   readonly reference: string;
   readonly nameOf: (record: Tables[N]) => string;
+  /** Index of the names, which spares a scan of a large table. */
+  readonly byName?: Index<N>;
   /** Describes a candidate in the error for an ambiguous name. The default is its ID. */
   readonly describe?: (record: Tables[N]) => string;
   /** Returns true for objects that a lookup by name or ID must ignore, such as removed networks. */
@@ -94,12 +98,16 @@ function resolve<N extends TableName>(view: StateView, lookup: Lookup<N>): Table
   const { table, kind, reference, nameOf, isHidden = () => false } = lookup;
   const exact = view.find(table, reference);
   if (exact !== undefined && !isHidden(exact)) return exact;
-  const all = [...view.all(table)].filter((record) => !isHidden(record));
-  const named = all.filter((record) => nameOf(record) === reference);
+  const among = (records: Iterable<Tables[N]>, fits: (record: Tables[N]) => boolean) =>
+    [...records].filter((record) => fits(record) && !isHidden(record));
+  const named = among(
+    lookup.byName ? view.select(lookup.byName, reference) : view.all(table),
+    (record) => nameOf(record) === reference,
+  );
   const matches =
     named.length > 0 || reference === ''
       ? named
-      : all.filter((record) => record.id.startsWith(reference));
+      : among(view.all(table), (record) => record.id.startsWith(reference));
   const [match] = matches;
   if (match === undefined || reference === '') throw notFound(kind, reference);
   if (matches.length > 1) {

@@ -1,5 +1,6 @@
 import type { AddressSpaceState } from '../../ipam/address-space.ts';
 import type { PoolState } from '../../ipam/pool.ts';
+import type { PoolJournal } from '../../ipam/pool-journal.ts';
 import type { AcmeAccountRecord, CertificateRecord } from './acme-records.ts';
 import type { FloatingPoolRecord, SharedAddressRecord } from './floating-records.ts';
 import type {
@@ -81,8 +82,18 @@ export function tableOfKey(key: string): TableName | undefined {
   return TABLE_NAMES.find((name) => name === table);
 }
 
+/** Returns the ID in the key of a record. */
+export function idOfKey(key: string): string {
+  return key.slice(key.indexOf('/') + 1);
+}
+
 export function poolKey(networkId: string): Key<PoolState> {
   return `ipam/pools/${networkId}`;
+}
+
+/** Returns the key of a large pool's recent changes. Older managers ignore it. */
+export function poolJournalKey(networkId: string): Key<PoolJournal> {
+  return `ipam/journals/${networkId}`;
 }
 
 /** Returns the key that maps a name to an ID, and keeps names unique in concurrent writes. */

@@ -1,8 +1,10 @@
 import type { Json, Store, StoreCondition, StoreOp } from '../../core/store.ts';
 import { ManagerError } from '../../protocol/http/manager-error.ts';
-import type { ClusterState, StateView } from './cluster-state.ts';
+import type { ClusterState, RecordChange, StateView } from './cluster-state.ts';
+import { type Index, MEMBERS, TASKS_BY_NODE, TASKS_BY_SERVICE } from './record-indexes.ts';
 import {
   CLUSTER_KEY,
+  idOfKey,
   type Key,
   recordKey,
   type TableName,
@@ -28,7 +30,7 @@ export interface DraftBase extends StateView {
 
 /**
  * An uncommitted transaction, whose reads see its own writes. It commits only if every key that it
- * read singly or wrote is unchanged. Scans (`all`, `tasksOf…`) are not checked. They are safe
+ * read singly or wrote is unchanged. Scans (`all`, `select`, `peek`) are not checked. They are safe
  * because a manager serializes its writes, and each sees the previous one.
  */
 export class Draft implements DraftBase {
@@ -54,6 +56,20 @@ export class Draft implements DraftBase {
     return this.get(recordKey(table, id) as Key<Tables[N]>);
   }
 
+  /** Finds a record like a scan does. The commit does not check it, which would cost a read. */
+  peek<N extends TableName>(table: N, id: string): Tables[N] | undefined {
+    const written = this.#written.get(table);
+    // The cast is safe: the map of a table holds only objects of its type.
+    if (written?.has(id)) return written.get(id) as Tables[N] | undefined;
+    return this.#base instanceof Draft ? this.#base.peek(table, id) : this.#base.find(table, id);
+  }
+
+  /** Reads a key like {@link peek}. */
+  peekKey<T>(key: Key<T>): T | undefined {
+    if (this.#writes.has(key)) return this.#writes.get(key) as T | undefined;
+    return this.#base instanceof Draft ? this.#base.peekKey(key) : this.#base.get(key);
+  }
+
   has(key: string): boolean {
     return this.#writes.has(key) ? this.#writes.get(key) !== undefined : this.#base.has(key);
   }
@@ -66,14 +82,31 @@ export class Draft implements DraftBase {
     return this.#over(table, this.#base.all(table), () => true);
   }
 
+  select<N extends TableName>(index: Index<N>, key: string = MEMBERS): Iterable<Tables[N]> {
+    const records = this.#base.select(index, key);
+    return this.#over(index.table, records, (record) => index.keysOf(record).includes(key));
+  }
+
   tasksOfService(serviceId: string): Iterable<TaskRecord> {
-    const tasks = this.#base.tasksOfService(serviceId);
-    return this.#over('tasks', tasks, (task) => task.serviceId === serviceId && !task.isOneOff);
+    return this.select(TASKS_BY_SERVICE, serviceId);
   }
 
   tasksOfNode(nodeId: string): Iterable<TaskRecord> {
-    const tasks = this.#base.tasksOfNode(nodeId);
-    return this.#over('tasks', tasks, (task) => task.nodeId === nodeId);
+    return this.select(TASKS_BY_NODE, nodeId);
+  }
+
+  /** Lists the changes of records in this transaction and in those on which it is based. */
+  uncommitted(): RecordChange[] {
+    const base = this.#base;
+    const changes = base instanceof Draft ? base.uncommitted() : [];
+    for (const [table, written] of this.#written) {
+      for (const [id, after] of written) {
+        const before = base instanceof Draft ? base.peek(table, id) : base.find(table, id);
+        // The cast is safe: both records come from that table.
+        changes.push({ table, id, before, after } as RecordChange);
+      }
+    }
+    return changes;
   }
 
   put<T>(key: Key<T>, value: T): void {
@@ -145,8 +178,7 @@ export class Draft implements DraftBase {
       written = new Map();
       this.#written.set(table, written);
     }
-    const id = key.slice(key.indexOf('/') + 1);
-    written.set(id, value as unknown as Tables[TableName] | undefined);
+    written.set(idOfKey(key), value as unknown as Tables[TableName] | undefined);
   }
 
   #over<N extends TableName>(

@@ -321,7 +321,10 @@ test("the leader handles the end of a node's session only once, even if the node
   let ends = 0;
   const session = new Session({
     assignments: () =>
-      new AssignmentBuilder(lab.manager.state, () => [], []).build(node as NodeRecord),
+      new AssignmentBuilder(lab.manager.state, AbortSignal.abort(), {
+        managers: () => [],
+        parts: [],
+      }).build(node as NodeRecord),
     onEnd: () => {
       ends += 1;
     },

@@ -12,6 +12,7 @@ import { copyStore } from '../../../src/store/copy.ts';
 import { MemoryStore } from '../../../src/store/memory.ts';
 import { seededRandom } from '../seed.ts';
 import { FAKE_CERTIFICATES } from './fake-certificates.ts';
+import { FULL_PASS_CHECK } from './full-pass.ts';
 
 export { seededRandom };
 
@@ -157,7 +158,7 @@ export class ManagerLab {
       sha256,
       certificates: FAKE_CERTIFICATES,
       schedule: this.time.schedule,
-      parts: PARTS,
+      parts: [...PARTS, FULL_PASS_CHECK],
       probeHost: async (address: string) => this.livingHosts.has(address),
       ...this.#options.deps,
     };

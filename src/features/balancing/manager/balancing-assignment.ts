@@ -1,7 +1,12 @@
+import { isSameJson } from '../../../core/json-values.ts';
 import { canaryAssignmentOf } from '../../../manager/objects/canary-updates.ts';
 import { slotAssignmentsOf } from '../../../manager/objects/slot-ids.ts';
 import type { PartWork, SharedAssignments } from '../../../manager/orchestration/term.ts';
-import type { ClusterState } from '../../../manager/state/cluster-state.ts';
+import {
+  type ClusterState,
+  type RecordChange,
+  versionsOf,
+} from '../../../manager/state/cluster-state.ts';
 import type { NodeRecord, ServiceRecord } from '../../../manager/state/records.ts';
 import { isFinished } from '../../../manager/state/task-states.ts';
 import type {
@@ -11,10 +16,9 @@ import type {
 import {
   holdMsOf,
   readPolicies,
-  type ServicePolicies,
   type WeightRule,
 } from '../../../protocol/options/service-policies.ts';
-import type { NodeAssignment } from '../../../protocol/session-protocol.ts';
+import type { NodeAssignment, ServiceAssignment } from '../../../protocol/session-protocol.ts';
 
 type Shared = Pick<SharedAssignments, 'services' | 'nodes'>;
 
@@ -24,39 +28,73 @@ type Shared = Pick<SharedAssignments, 'services' | 'nodes'>;
  */
 export class BalancingAssignments implements PartWork {
   readonly #view: ClusterState;
-  readonly #policies = new WeakMap<ServiceRecord, ServicePolicies>();
-  /** Last input and result. `tasksAt` is the revision of the tasks, if any setting names slots. */
-  #last: { plain: Shared; result: Shared; tasksAt: number | undefined } | undefined;
+  /** Settings of the services that have any, by ID. BOUNDED by the services. */
+  readonly #settings = new Map<string, BalancingAssignment>();
+  /** IDs of the services whose settings may be outdated. BOUNDED by the services. */
+  readonly #outdated: Set<string>;
+  /** Last service with its settings, by the plain assignment. Sessions compare by identity. */
+  readonly #extended = new WeakMap<ServiceAssignment, ServiceAssignment>();
+  #last: { plain: Shared; nodesAt: number; result: Shared } | undefined;
 
-  constructor(view: ClusterState) {
+  /** Follows `view` until `signal` aborts. */
+  constructor(view: ClusterState, signal: AbortSignal) {
     this.#view = view;
+    this.#outdated = new Set(Array.from(view.all('services'), ({ id }) => id));
+    view.follow((change) => this.#note(change), signal);
   }
 
   /** Adds the settings to the services, and the host names and labels in use to the nodes. */
   assign(plain: Shared): Shared {
+    this.#updateSettings();
+    if (this.#settings.size === 0) return plain;
     const last = this.#last;
-    const tasksAt = this.#view.changedAt('tasks');
+    const nodesAt = this.#view.changedAt('nodes');
     const isSame = last?.plain.services === plain.services && last.plain.nodes === plain.nodes;
-    if (isSame && (last.tasksAt ?? tasksAt) === tasksAt) return last.result;
-    const settings = new Map<string, BalancingAssignment>();
-    for (const service of this.#view.all('services')) {
-      const balancing = this.#balancingOf(service);
-      if (Object.keys(balancing).length > 0) settings.set(service.id, balancing);
+    if (isSame && last.nodesAt === nodesAt) return last.result;
+    const services = new Map(plain.services);
+    for (const [id, balancing] of this.#settings) {
+      const service = plain.services.get(id);
+      if (service !== undefined) services.set(id, this.#extend(service, balancing));
     }
-    const services = extended(plain.services, (id) => {
-      const balancing = settings.get(id);
-      return balancing && { balancing };
-    });
-    const used = usedTraits([...settings.values()]);
+    const used = usedTraits([...this.#settings.values()]);
     const nodes = extended(plain.nodes, (id) => traitsOf(this.#view.find('nodes', id), used));
     const result = { services, nodes };
-    this.#last = { plain, result, tasksAt: used.hasSlots ? tasksAt : undefined };
+    this.#last = { plain, nodesAt, result };
+    return result;
+  }
+
+  #note(change: RecordChange): void {
+    if (change.table === 'services') this.#outdated.add(change.id);
+    if (this.#settings.size === 0) return;
+    // Settings can name slots, which follow from the service's tasks and their nodes.
+    const onNode = change.table === 'nodes' ? this.#view.tasksOfNode(change.id) : [];
+    for (const { serviceId } of change.table === 'tasks' ? versionsOf(change) : onNode) {
+      if (this.#settings.has(serviceId)) this.#outdated.add(serviceId);
+    }
+  }
+
+  #updateSettings(): void {
+    for (const id of this.#outdated) {
+      const service = this.#view.find('services', id);
+      const balancing = service === undefined ? {} : this.#balancingOf(service);
+      if (isSameJson(balancing, this.#settings.get(id) ?? {})) continue;
+      if (Object.keys(balancing).length > 0) this.#settings.set(id, balancing);
+      else this.#settings.delete(id);
+      this.#last = undefined;
+    }
+    this.#outdated.clear();
+  }
+
+  #extend(service: ServiceAssignment, balancing: BalancingAssignment): ServiceAssignment {
+    const known = this.#extended.get(service);
+    if (known?.balancing === balancing) return known;
+    const result = { ...service, balancing };
+    this.#extended.set(service, result);
     return result;
   }
 
   #balancingOf(service: ServiceRecord): BalancingAssignment {
-    const policies = this.#policies.get(service) ?? readPolicies(service.spec.Labels);
-    this.#policies.set(service, policies);
+    const policies = readPolicies(service.spec.Labels);
     const { balance = 'maglev', clientTimeoutMs, prefer, weights, slowStartMs = 0 } = policies;
     const holdMs = holdMsOf(policies);
     const canary = canaryAssignmentOf(service);
@@ -92,7 +130,6 @@ export class BalancingAssignments implements PartWork {
 interface UsedTraits {
   readonly hostnames: ReadonlySet<string>;
   readonly labels: ReadonlySet<string>;
-  readonly hasSlots: boolean;
 }
 
 function usedTraits(settings: readonly BalancingAssignment[]): UsedTraits {
@@ -103,9 +140,6 @@ function usedTraits(settings: readonly BalancingAssignment[]): UsedTraits {
   return {
     hostnames: new Set(selectors.flatMap((one) => ('hostname' in one ? one.hostname : []))),
     labels: new Set(selectors.flatMap((one) => ('label' in one ? one.label : []))),
-    hasSlots:
-      selectors.some((one) => 'taskIds' in one) ||
-      settings.some(({ policy }) => policy === 'client'),
   };
 }
 

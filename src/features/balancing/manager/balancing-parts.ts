@@ -14,7 +14,7 @@ export const CANARIES: ManagerPart<CanaryJudge> = {
 /** Policies of services. */
 export const BALANCING: ManagerPart = {
   name: 'balancing',
-  lead: ({ state }) => new BalancingAssignments(state),
+  lead: ({ state, scope }) => new BalancingAssignments(state, scope.signal),
   admit: (draft, spec, before, { isRequested, isDiscovered }) => {
     if (isRequested) checkPolicies(draft, spec, before?.spec, isDiscovered);
     return {};

@@ -16,6 +16,7 @@ import { updatePolicyOf } from '../../../manager/objects/update-policy.ts';
 import type { ReconcilePass } from '../../../manager/orchestration/reconcile-pass.ts';
 import type { PartWork, TermContext } from '../../../manager/orchestration/term.ts';
 import { findService } from '../../../manager/state/lookup.ts';
+import { subsetOf } from '../../../manager/state/record-indexes.ts';
 import { recordKey } from '../../../manager/state/record-keys.ts';
 import type { TaskRecord, UpdateRecord } from '../../../manager/state/records.ts';
 import type { Draft } from '../../../manager/state/state-writer.ts';
@@ -47,6 +48,8 @@ import {
 const REFRESH_MS_MIN = 5_000;
 const REFRESH_MS_MAX = 300_000;
 const REFRESH_SHARE_OF_AGE = 0.25;
+
+const CANARY_SERVICES = subsetOf('services', hasCanary);
 
 /** Observation of one canary by this leader. The times are on the monotonic clock. */
 interface Watch {
@@ -104,7 +107,7 @@ export class CanaryJudge implements PartWork {
     const { clock, load } = this.#term;
     const nowMs = clock.nowMs();
     const watches = new Map<string, Watch>();
-    for (const service of [...draft.all('services')].filter(hasCanary)) {
+    for (const service of [...draft.select(CANARY_SERVICES)].filter(hasCanary)) {
       const watch = this.#watchOf(service, nowMs);
       watches.set(service.id, watch);
       const tasks = canaryTasksOf(draft, service);

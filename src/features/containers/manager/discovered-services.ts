@@ -12,10 +12,16 @@ import {
   reshapeService,
 } from '../../../manager/objects/services.ts';
 import type { ReconcilePass } from '../../../manager/orchestration/reconcile-pass.ts';
-import type { StateView } from '../../../manager/state/cluster-state.ts';
+import type { Dependencies } from '../../../manager/state/backlog.ts';
+import { type StateView, versionsOf } from '../../../manager/state/cluster-state.ts';
 import type { Notice } from '../../../manager/state/manager-context.ts';
+import { indexOf, subsetOf } from '../../../manager/state/record-indexes.ts';
 import { nameKey } from '../../../manager/state/record-keys.ts';
-import type { NetworkRecord, ServiceRecord } from '../../../manager/state/records.ts';
+import type {
+  DiscoveredRecord,
+  NetworkRecord,
+  ServiceRecord,
+} from '../../../manager/state/records.ts';
 import type { Draft } from '../../../manager/state/state-writer.ts';
 import { nameSchema } from '../../../protocol/common-spec.ts';
 import type { PortConfig, ServiceSpec } from '../../../protocol/docker/service-spec.ts';
@@ -36,6 +42,24 @@ export const DISCOVERED_SERVICE_KEPT_MS: number = 5 * 60 * 1_000;
 /** Maximum number of ports that labels can publish for one service, as in a spec. */
 const PORTS_MAX = 1_000;
 
+const REPORTS_BY_SERVICE = indexOf('labelled', serviceNamesOf);
+const REFUSED_REPORTS = subsetOf('labelled', ({ refusals }) => refusals.length > 0);
+const EMPTY_SERVICES = subsetOf('services', ({ labelled }) => labelled?.emptySinceMs !== undefined);
+const DISCOVERED_SERVICES = subsetOf('services', ({ labelled }) => labelled !== undefined);
+
+/** Inputs of {@link reconcileDiscoveredServices}, by the name of the service. */
+export const DISCOVERY_INPUTS: Dependencies = {
+  all: (view) => [
+    ...[...view.all('labelled')].flatMap(serviceNamesOf),
+    ...Array.from(view.select(DISCOVERED_SERVICES), nameOf),
+  ],
+  affectedBy(change) {
+    if (change.table === 'labelled') return versionsOf(change).flatMap(serviceNamesOf);
+    if (change.table === 'services') return versionsOf(change).map(nameOf);
+    return change.table === 'networks' ? 'all' : [];
+  },
+};
+
 /** A container whose `weft.*` labels request a service, a network and ports. */
 interface LabelRequest {
   readonly nodeId: string;
@@ -53,16 +77,29 @@ interface NamedByLabels {
  * Creates and updates the services that containers name in their `weft.service` label. Removes such
  * a service some time after its last container is gone. Never changes a service that a user
  * created. If a container's labels cannot be applied, stores the reason with the container.
+ *
+ * Examines the `changed` names. Every pass adds those that wait for a time, or have a refusal,
+ * whose cause can be any record.
  */
-export function reconcileDiscoveredServices(draft: Draft, pass: ReconcilePass): void {
+export function reconcileDiscoveredServices(
+  draft: Draft,
+  pass: ReconcilePass,
+  changed: Iterable<string>,
+): void {
   const refusals = new LabelRefusals();
-  const byService = requestsByService(draft);
-  for (const service of [...draft.all('services')]) {
-    if (service.labelled === undefined || byService.has(service.spec.Name ?? '')) continue;
-    keepEmpty(draft, service, service.labelled.emptySinceMs, pass);
+  const names = new Set([
+    ...changed,
+    ...Array.from(draft.select(EMPTY_SERVICES), nameOf),
+    ...[...draft.select(REFUSED_REPORTS)].flatMap(serviceNamesOf),
+  ]);
+  const byService = [...names].sort().map((name) => [name, requestsFor(draft, name)] as const);
+  for (const [name, requests] of byService) {
+    const service = requests.length === 0 ? serviceNamed(draft, name) : undefined;
+    if (service?.labelled) keepEmpty(draft, service, service.labelled.emptySinceMs, pass);
   }
   // If two services request the same free port, the alphabetically first gets it.
-  for (const [name, requests] of [...byService].sort(([a], [b]) => (a < b ? -1 : 1))) {
+  for (const [name, requests] of byService) {
+    if (requests.length === 0) continue;
     const service = serviceNamed(draft, name);
     if (service !== undefined && service.labelled === undefined) {
       refuseOtherPorts(service, requests, refusals);
@@ -79,15 +116,23 @@ export function reconcileDiscoveredServices(draft: Draft, pass: ReconcilePass): 
   for (const notice of refusals.save(draft)) pass.notices.push(notice);
 }
 
-/** Groups containers by their `weft.service` label, in the same order in every pass. */
-function requestsByService(view: StateView): ReadonlyMap<string, readonly LabelRequest[]> {
-  const nodes = [...view.all('labelled')].sort((a, b) => (a.id < b.id ? -1 : 1));
-  const requests = nodes.flatMap(({ id: nodeId, containers }) =>
-    [...containers]
+/** Lists the containers whose `weft.service` label is `name`, in the same order in every pass. */
+function requestsFor(view: StateView, name: string): LabelRequest[] {
+  const nodes = [...view.select(REPORTS_BY_SERVICE, name)].sort((a, b) => (a.id < b.id ? -1 : 1));
+  return nodes.flatMap(({ id: nodeId, containers }) =>
+    containers
+      .filter(({ service }) => service === name)
       .sort((a, b) => (a.id < b.id ? -1 : 1))
       .map((container) => ({ nodeId, container })),
   );
-  return Map.groupBy(requests, ({ container }) => container.service);
+}
+
+function serviceNamesOf({ containers }: DiscoveredRecord): string[] {
+  return containers.map(({ service }) => service);
+}
+
+function nameOf({ spec }: ServiceRecord): string {
+  return spec.Name ?? '';
 }
 
 function serviceNamed(draft: Draft, name: string): ServiceRecord | undefined {
@@ -310,9 +355,11 @@ class LabelRefusals {
 
   /** Saves the reasons with each node's containers. Returns log messages for the new ones. */
   save(draft: Draft): Notice[] {
-    return [...draft.all('labelled')].flatMap((record) => {
-      const refusals = this.#refusals.get(record.id) ?? [];
-      if (isSameJson(refusals, record.refusals)) return [];
+    const refused = Array.from(draft.select(REFUSED_REPORTS), ({ id }) => id);
+    return [...new Set([...refused, ...this.#refusals.keys()])].flatMap((nodeId) => {
+      const record = draft.peek('labelled', nodeId);
+      const refusals = this.#refusals.get(nodeId) ?? [];
+      if (record === undefined || isSameJson(refusals, record.refusals)) return [];
       draft.save('labelled', { ...record, refusals });
       const known = new Set(record.refusals.map((refusal) => JSON.stringify(refusal)));
       const names = new Map(record.containers.map(({ id, name }) => [id, name]));

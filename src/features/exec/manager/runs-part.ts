@@ -1,5 +1,5 @@
 import type { ManagerPart } from '../../../manager/manager-part.ts';
-import { runRoutes, ServiceRuns } from './service-runs.ts';
+import { ONE_OFF_TASKS, runRoutes, ServiceRuns } from './service-runs.ts';
 
 /** One-off tasks of `weft service run`. */
 export const RUNS: ManagerPart<ServiceRuns> = {
@@ -7,7 +7,5 @@ export const RUNS: ManagerPart<ServiceRuns> = {
   lead: (term) => new ServiceRuns(term),
   routes: runRoutes,
   inUse: (view) =>
-    [...view.all('tasks')].some(({ isOneOff }) => isOneOff)
-      ? [{ feature: 'one-off-tasks', user: 'a run' }]
-      : [],
+    [...view.select(ONE_OFF_TASKS)].length > 0 ? [{ feature: 'one-off-tasks', user: 'a run' }] : [],
 };

@@ -5,6 +5,7 @@ import { retireTask } from '../../../manager/objects/task-lifecycle.ts';
 import type { PartWork, TermContext } from '../../../manager/orchestration/term.ts';
 import { newId } from '../../../manager/state/ids.ts';
 import { findService } from '../../../manager/state/lookup.ts';
+import { type Index, subsetOf } from '../../../manager/state/record-indexes.ts';
 import type { Draft } from '../../../manager/state/state-writer.ts';
 import { isLive } from '../../../manager/state/task-states.ts';
 import { notFound } from '../../../protocol/http/manager-error.ts';
@@ -16,6 +17,8 @@ import { followRun } from './run-follower.ts';
 
 /** Interval between empty messages, by which both ends notice a dead connection. */
 const HEARTBEAT_MS = 10_000;
+
+export const ONE_OFF_TASKS: Index<'tasks'> = subsetOf('tasks', ({ isOneOff }) => isOneOff === true);
 
 /**
  * Owner of the tasks of `weft service run`. Such a task lives as long as its client's connection,
@@ -35,8 +38,8 @@ export class ServiceRuns implements PartWork {
   }
 
   beforeTasks(draft: Draft): void {
-    for (const task of [...draft.all('tasks')]) {
-      if (!task.isOneOff || task.desiredState === 'remove' || this.#attended.has(task.id)) continue;
+    for (const task of [...draft.select(ONE_OFF_TASKS)]) {
+      if (task.desiredState === 'remove' || this.#attended.has(task.id)) continue;
       retireTask(draft, task, 'remove', this.#term.clock.epochMs());
     }
   }

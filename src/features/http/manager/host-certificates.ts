@@ -1,4 +1,5 @@
 import type { StateView } from '../../../manager/state/cluster-state.ts';
+import { type Index, subsetOf } from '../../../manager/state/record-indexes.ts';
 import type { NodeRecord } from '../../../manager/state/records.ts';
 import { isLive } from '../../../manager/state/task-states.ts';
 import {
@@ -12,6 +13,12 @@ import { httpProxyOf } from './proxy-lookup.ts';
 
 /** Longest rest of a timer that waits for a date. The wall clock may jump meanwhile. */
 export const DATE_CHECK_MS = 600_000;
+
+export const ROUTED_SERVICES: Index<'services'> = subsetOf(
+  'services',
+  ({ routes }) => routes !== undefined,
+);
+const CERTIFICATE_SECRETS = subsetOf('secrets', ({ certificate }) => certificate !== undefined);
 
 /** Certificate that may serve a host. `data` includes the key. */
 export interface Candidate extends SiteCertificate, ContentAssignment {
@@ -28,7 +35,7 @@ export interface HostCertificates {
 
 /** Chooses each host's certificate: a valid one first, then an own one, then the latest expiry. */
 export function hostCertificates(view: StateView, nowMs: number): HostCertificates {
-  const own = [...view.all('secrets')].flatMap(({ id, spec, certificate }) => {
+  const own = [...view.select(CERTIFICATE_SECRETS)].flatMap(({ id, spec, certificate }) => {
     const candidate = certificate && { ...certificate, id, data: spec.Data, secret: spec.Name };
     return candidate?.names.map((name) => ({ name, candidate })) ?? [];
   });
@@ -38,7 +45,7 @@ export function hostCertificates(view: StateView, nowMs: number): HostCertificat
   const isOwnOnly = httpProxyOf(view) !== undefined && acmeSettingsOf(view) === undefined;
   const byHost = new Map<string, Candidate | undefined>();
   let changesAtMs = Number.POSITIVE_INFINITY;
-  for (const { host } of [...view.all('services')].flatMap(({ routes = [] }) => routes)) {
+  for (const { host } of [...view.select(ROUTED_SERVICES)].flatMap(({ routes = [] }) => routes)) {
     const issued = isOwnOnly ? undefined : view.find('certificates', host)?.issued;
     const candidates = namesCovering(host)
       .flatMap((name) => byName.get(name) ?? [])

@@ -6,12 +6,19 @@ import type {
 } from '../../../manager/orchestration/term.ts';
 import type { ServiceAssignment } from '../../../protocol/session-protocol.ts';
 import { acmeSettingsOf } from './acme-schedule.ts';
-import { DATE_CHECK_MS, type HostCertificates, hostCertificates } from './host-certificates.ts';
+import {
+  type Candidate,
+  DATE_CHECK_MS,
+  type HostCertificates,
+  hostCertificates,
+  ROUTED_SERVICES,
+} from './host-certificates.ts';
 import { httpProxyOf } from './proxy-lookup.ts';
 
 const TABLES = ['secrets', 'certificates', 'acme-accounts'] as const;
 
 type Shared = Pick<SharedAssignments, 'services' | 'proxyContents'>;
+type ProxyContents = NonNullable<Shared['proxyContents']>;
 
 /** Builder of the certificates and of the account's thumbprint in the assignments. */
 export class HttpAssignments implements PartWork {
@@ -44,16 +51,29 @@ export class HttpAssignments implements PartWork {
     if (isSame && nowMs < last.untilMs) return last.result;
     const { byHost, changesAtMs } = hostCertificates(state, nowMs);
     const used = [...byHost.values()].filter((one) => one !== undefined);
+    const services = new Map(plain.services);
+    for (const { id } of [proxy, ...state.select(ROUTED_SERVICES)]) {
+      const service = plain.services.get(id);
+      if (service !== undefined) services.set(id, this.#extend(service, byHost));
+    }
     const result = {
-      services: new Map(Array.from(plain.services, ([id, one]) => [id, this.#extend(one, byHost)])),
-      proxyContents: {
-        serviceId: proxy.id,
-        contents: new Map(used.map(({ id, data }) => [id, () => ({ id, data })])),
-      },
+      services,
+      proxyContents: this.#contentsOf(proxy.id, used),
     };
     this.#last = { plain, revision, untilMs: changesAtMs, result };
     this.#dates.wake();
     return result;
+  }
+
+  /** Keeps the last result if it is equal, because a new one rebuilds the contents of every node. */
+  #contentsOf(serviceId: string, used: readonly Candidate[]): ProxyContents {
+    const contents = new Map(used.map(({ id, data }) => [id, () => ({ id, data })]));
+    const known = this.#last?.result.proxyContents;
+    const isSame =
+      known?.serviceId === serviceId &&
+      known.contents.size === contents.size &&
+      used.every(({ id }) => known.contents.has(id));
+    return isSame ? known : { serviceId, contents };
   }
 
   #extend(service: ServiceAssignment, byHost: HostCertificates['byHost']): ServiceAssignment {

@@ -25,6 +25,7 @@ import {
   routeName,
 } from '../../../protocol/options/http-routes.ts';
 import { ENCRYPTED_OPTION, HOST_REACH_OPTION } from '../../../protocol/options/network-options.ts';
+import { ROUTED_SERVICES } from './host-certificates.ts';
 
 /** Grants a service its routes, and puts it or the proxy on their network. */
 export function admitToProxy(
@@ -63,7 +64,7 @@ function admitRoutes(
   const misfit = misfitOf(spec);
   if (misfit !== undefined) throw invalidLabel(label, misfit);
   const names = new Set(routes.map(routeName));
-  for (const other of view.all('services')) {
+  for (const other of view.select(ROUTED_SERVICES)) {
     const taken = other.routes?.map(routeName).find((name) => names.has(name));
     if (taken === undefined || other.id === id) continue;
     throw invalidLabel(

@@ -13,6 +13,7 @@ import { isSuccessor } from '../../../manager/objects/service-access.ts';
 import { usesHttpNetwork } from '../../../manager/spec/service-rules.ts';
 import type { StateView } from '../../../manager/state/cluster-state.ts';
 import { httpNetworkOf } from '../../../manager/state/lookup.ts';
+import { SERVICES_BY_NAME } from '../../../manager/state/record-indexes.ts';
 import { nameKey } from '../../../manager/state/record-keys.ts';
 import type { ServiceRecord } from '../../../manager/state/records.ts';
 import { traitsOf } from '../../../protocol/network-traits.ts';
@@ -126,8 +127,9 @@ function distantClients(view: StateView, service: ServiceRecord): string[] {
     const network = view.find('networks', id);
     return network === undefined || !traitsOf(network).reserved;
   });
-  return [...view.all('services')]
-    .filter(({ id, spec }) => id !== service.id && names.includes(spec.Name ?? ''))
+  return [...new Set(names)]
+    .flatMap((name) => [...view.select(SERVICES_BY_NAME, name)])
+    .filter(({ id }) => id !== service.id)
     .filter(({ spec }) => !isHttpProxy(spec.Labels))
     .filter(({ networkIds }) => !networkIds.some((id) => overlays.includes(id)))
     .map(

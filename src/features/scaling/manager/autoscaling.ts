@@ -5,6 +5,7 @@ import type { ApiContext } from '../../../manager/api/api-context.ts';
 import { saveReplicas } from '../../../manager/objects/scaled-replicas.ts';
 import type { PartWork, TermContext } from '../../../manager/orchestration/term.ts';
 import type { StateView } from '../../../manager/state/cluster-state.ts';
+import { subsetOf } from '../../../manager/state/record-indexes.ts';
 import type { ServiceRecord } from '../../../manager/state/records.ts';
 import { replicasOf } from '../../../protocol/docker/service-spec.ts';
 import { timestamp } from '../../../protocol/http/docker-json.ts';
@@ -13,6 +14,8 @@ import { LOAD_INTERVAL_MS } from '../../../protocol/load-protocol.ts';
 import { SCALING_ROUTES, type ScalingStatus } from '../../../protocol/messages/service-messages.ts';
 import { readPolicies } from '../../../protocol/options/service-policies.ts';
 import { Autoscaler, type ScalingDecision, type ScalingPolicy } from './autoscaler.ts';
+
+const SCALED_SERVICES = subsetOf('services', (one) => scalingPolicyOf(one) !== undefined);
 
 /** Default delay of scaling down (Knative's stable window). */
 const DELAY_MS = 60_000;
@@ -87,7 +90,7 @@ export class Autoscaling implements PartWork {
     if (state.changedAt('services') === this.#servicesAt) return;
     this.#servicesAt = state.changedAt('services');
     const services = new Map<string, ScaledService>();
-    for (const service of state.all('services')) {
+    for (const service of state.select(SCALED_SERVICES)) {
       const policy = scalingPolicyOf(service);
       if (policy === undefined) continue;
       const known = this.#services.get(service.id) ?? {

@@ -5,7 +5,8 @@ import { updatePolicyOf } from '../../../manager/objects/update-policy.ts';
 import { completeMove, failMove, isArriving } from '../../../manager/orchestration/task-moves.ts';
 import type { TermContext } from '../../../manager/orchestration/term.ts';
 import type { StateView } from '../../../manager/state/cluster-state.ts';
-import { CLUSTER_KEY, tableOfKey } from '../../../manager/state/record-keys.ts';
+import { subsetOf } from '../../../manager/state/record-indexes.ts';
+import { CLUSTER_KEY, idOfKey, tableOfKey } from '../../../manager/state/record-keys.ts';
 import type { ServiceRecord, TaskRecord } from '../../../manager/state/records.ts';
 import type { Draft } from '../../../manager/state/state-writer.ts';
 import { isLive, occupiesNode } from '../../../manager/state/task-states.ts';
@@ -20,6 +21,9 @@ const REST_FACTOR = 20;
 /** Timeout for the new task of a move to serve, which includes the pull of its image. */
 const START_TIMEOUT_MS = 5 * 60_000;
 
+const ARRIVING_TASKS = subsetOf('tasks', isArriving);
+const MOVED_TASKS = subsetOf('tasks', (task) => task.movedTo !== undefined && occupiesNode(task));
+
 /** Moves tasks to emptier nodes, one at a time in the cluster. Rests while it is unused. */
 export class Rebalancer {
   /** Numbers of the moves that have ended in this leadership term. */
@@ -28,7 +32,7 @@ export class Rebalancer {
   readonly #loop: Loop;
   readonly #targets = new MoveTargets();
   /** Services whose tasks may move, by ID. BOUNDED by the number of services. */
-  #services: ReadonlyMap<string, ServiceRecord> = new Map();
+  readonly #services = new Map<string, ServiceRecord>();
   #restUntilMs = Number.NEGATIVE_INFINITY;
 
   constructor(term: TermContext) {
@@ -37,7 +41,7 @@ export class Rebalancer {
     this.#loop = scope.loop('rebalance tasks', () => this.#run(), [STEP_MS, STEP_MS], 'warn');
     state.subscribe((changes) => this.#changed(changes), scope.signal);
     this.#targets.observe(state.all('nodes'), clock.nowMs());
-    this.#selectServices();
+    this.#selectServices(Array.from(state.all('services'), ({ id }) => id));
     this.#loop.wake(STEP_MS); // The previous leader may have left a move.
   }
 
@@ -48,9 +52,11 @@ export class Rebalancer {
     if (keys.some((key) => tableOfKey(key) === 'nodes')) {
       this.#targets.observe(state.all('nodes'), clock.nowMs());
     }
-    if (keys.some((key) => key === CLUSTER_KEY || tableOfKey(key) === 'services')) {
-      this.#selectServices();
-    }
+    this.#selectServices(
+      keys.includes(CLUSTER_KEY)
+        ? [...this.#services.keys(), ...Array.from(state.all('services'), ({ id }) => id)]
+        : keys.filter((key) => tableOfKey(key) === 'services').map(idOfKey),
+    );
     if (!wasUsed && this.#services.size === 0) return;
     for (const change of changes) {
       if (change.kind !== 'put' || tableOfKey(change.entry.key) !== 'tasks') continue;
@@ -60,11 +66,14 @@ export class Rebalancer {
     this.#loop.wake(Math.max(STEP_MS, this.#restUntilMs - clock.nowMs()));
   }
 
-  #selectServices(): void {
+  #selectServices(ids: readonly string[]): void {
     const { state } = this.#term;
     const cluster = state.get(CLUSTER_KEY);
-    const services = [...state.all('services')].filter((one) => isRebalanced(one, cluster));
-    this.#services = new Map(services.map((service) => [service.id, service]));
+    for (const id of ids) {
+      const service = state.find('services', id);
+      if (service && isRebalanced(service, cluster)) this.#services.set(id, service);
+      else this.#services.delete(id);
+    }
   }
 
   /** Counts ended moves. Any failed task keeps its service away from the node for a while. */
@@ -99,12 +108,12 @@ export class Rebalancer {
   /** Advances the current move, or begins the next move. Returns the time of the next step. */
   #step(draft: Draft): number {
     const { clock, random } = this.#term;
-    const tasks = [...draft.all('tasks')];
-    const arriving = tasks.filter(isArriving);
+    const arriving = [...draft.select(ARRIVING_TASKS)];
     for (const task of arriving) this.#advance(draft, task);
     if (arriving.length > 0) return clock.nowMs() + STEP_MS;
     let nextAtMs = Number.POSITIVE_INFINITY;
-    if (this.#services.size === 0 || tasks.some((task) => isLeaving(draft, task))) return nextAtMs;
+    const moved = [...draft.select(MOVED_TASKS)];
+    if (this.#services.size === 0 || moved.some((task) => isLeaving(draft, task))) return nextAtMs;
     const nowMs = clock.epochMs();
     const services = [...draft.all('services')].filter((one) => one === this.#services.get(one.id));
     const move = chooseMove(draft, services, {
@@ -150,6 +159,5 @@ function isRefused({ status }: TaskRecord): boolean {
 
 /** Checks whether the old task of a move still drains. */
 function isLeaving(view: StateView, task: TaskRecord): boolean {
-  if (task.movedTo === undefined || !occupiesNode(task)) return false;
   return view.find('nodes', task.nodeId ?? '')?.state === 'ready';
 }

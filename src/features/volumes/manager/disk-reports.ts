@@ -48,15 +48,15 @@ export class DiskReports implements PartWork {
 
   beforeTasks(draft: Draft, pass: ReconcilePass): void {
     storeReports(draft, this.#unstored, pass.nowMs);
-    for (const id of this.#heard) if (draft.find('nodes', id) === undefined) this.#heard.delete(id);
+    for (const id of this.#heard) if (draft.peek('nodes', id) === undefined) this.#heard.delete(id);
     trimRemoved(draft);
     const silent = [...draft.all('nodes')].filter(
-      ({ id, hasLeft }) => !this.#heard.has(id) && !hasLeft && draft.find('disks', id),
+      ({ id, hasLeft }) => !this.#heard.has(id) && !hasLeft && draft.peek('disks', id),
     );
     if (silent.length === 0) return;
     // A host that has joined again reports under its new ID.
     const hosts = new Set(
-      Array.from(this.#heard, (id) => draft.find('nodes', id)?.advertiseAddress),
+      Array.from(this.#heard, (id) => draft.peek('nodes', id)?.advertiseAddress),
     );
     for (const node of silent.filter(({ advertiseAddress }) => !hosts.has(advertiseAddress))) {
       (isAwaited(draft, node) ? pass.unreported : pass.passedOver).push(node);
@@ -115,7 +115,7 @@ function usesOfSlots(view: StateView): VolumeUse[] {
 
 /** Reduces the reports of removed nodes to their uses, and drops the oldest. */
 function trimRemoved(draft: Draft): void {
-  const removed = [...draft.all('disks')].filter(({ id }) => !draft.find('nodes', id));
+  const removed = [...draft.all('disks')].filter(({ id }) => !draft.peek('nodes', id));
   removed.sort((a, b) => (b.uses.at(-1)?.boundAtMs ?? 0) - (a.uses.at(-1)?.boundAtMs ?? 0));
   for (const [rank, { id, named, images, uses }] of removed.entries()) {
     if (uses.length === 0 || rank >= REMOVED_DISKS_MAX) draft.drop('disks', id);

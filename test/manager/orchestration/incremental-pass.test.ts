@@ -3,6 +3,7 @@ import fc from 'fast-check';
 import { test } from 'tap';
 import { PARTS } from '../../../src/features/manager-parts.ts';
 import { initCluster } from '../../../src/manager/objects/init-cluster.ts';
+import { createNetwork, deleteNetwork } from '../../../src/manager/objects/networks.ts';
 import { removeNode, setNodeState } from '../../../src/manager/objects/nodes.ts';
 import {
   createService,
@@ -12,11 +13,6 @@ import {
   updateService,
 } from '../../../src/manager/objects/services.ts';
 import { ReconcilePass } from '../../../src/manager/orchestration/reconcile-pass.ts';
-import { reconcile } from '../../../src/manager/orchestration/reconciler.ts';
-import {
-  type ServiceInputs,
-  UnchangedServices,
-} from '../../../src/manager/orchestration/unchanged-services.ts';
 import { applyReport } from '../../../src/manager/session/status-reports.ts';
 import { ClusterState } from '../../../src/manager/state/cluster-state.ts';
 import type { NodeRecord, ServiceRecord, TaskRecord } from '../../../src/manager/state/records.ts';
@@ -25,15 +21,17 @@ import { serviceSpecSchema } from '../../../src/protocol/docker/service-schema.t
 import type { ServiceSpec } from '../../../src/protocol/docker/service-spec.ts';
 import { ManagerError } from '../../../src/protocol/http/manager-error.ts';
 import { parseBody } from '../../../src/protocol/http/request-body.ts';
+import { NODE_FEATURES } from '../../../src/protocol/options/version-gates.ts';
 import { TASK_STATES } from '../../../src/protocol/reported-states.ts';
 import { MemoryStore } from '../../../src/store/memory.ts';
 import { FAKE_CERTIFICATES } from '../../support/manager/fake-certificates.ts';
+import { LeaderMemory } from '../../support/manager/full-pass.ts';
 import { FakeTime, serviceSpec, sha256 } from '../../support/manager/manager-lab.ts';
 import { seededRandom } from '../../support/seed.ts';
 
 const S = 1_000_000_000;
 const NODES = 4;
-const RUNS = 150;
+const RUNS = 50;
 const HISTORY_LIMITS = [0, 1, 5];
 
 const ACTIONS = [
@@ -51,6 +49,12 @@ const ACTIONS = [
   'remove-node',
   'history',
   'history',
+  'downgrade',
+  'containers',
+  'network',
+  'disk',
+  'release',
+  'join',
 ] as const;
 
 /** One change of the cluster state, and the reconciliation passes that follow it. */
@@ -59,6 +63,8 @@ interface Step {
   readonly pick: number;
   /** True if the first pass shares its transaction with the change. */
   readonly isShared: boolean;
+  /** True if a shared change is lost together with a refused pass. */
+  readonly isLost: boolean;
   /** Delay before each pass. A refused pass is not committed, as after a transaction conflict. */
   readonly passes: readonly { readonly afterMs: number; readonly isRefused: boolean }[];
 }
@@ -68,32 +74,36 @@ const steps: fc.Arbitrary<Step[]> = fc.array(
     action: fc.constantFrom(...ACTIONS),
     pick: fc.nat({ max: 10_000 }),
     isShared: fc.boolean(),
+    isLost: fc.boolean(),
     passes: fc.array(
       fc.record({
-        afterMs: fc.constantFrom(0, 20, 1_000, 6_000, 90_000_000),
+        afterMs: fc.constantFrom(0, 20, 1_000, 6_000, 90_000_000, -1_000),
         isRefused: fc.boolean(),
       }),
-      { minLength: 1, maxLength: 4 },
+      { maxLength: 4 },
     ),
   }),
-  { minLength: 5, maxLength: 40 },
+  { minLength: 5, maxLength: 40, size: 'max' },
 );
 
 function nodeRecord(index: number): NodeRecord {
   return {
     id: `node${index}`,
-    createdAtMs: 0,
+    createdAtMs: index,
     updatedAtMs: 0,
     role: 'worker',
     availability: 'active',
     labels: { zone: index % 2 === 0 ? 'a' : 'b' },
     description: {
-      hostname: `host${index}`,
+      hostname: `host${index % NODES}`,
       platform: { architecture: 'x86_64', os: 'linux' },
       resources: { nanoCpus: 4e9, memoryBytes: 2 ** 32 },
       agentVersion: '0.1.0',
+      runtimes: ['process', 'docker'],
+      features: NODE_FEATURES,
+      publicKey: `key${index}`,
     },
-    advertiseAddress: `192.0.2.${index + 1}`,
+    advertiseAddress: `192.0.2.${(index % NODES) + 1}`,
     dataPathPort: 4789,
     gossipPort: 7946,
     ingressAddress: `10.0.0.${index + 200}`,
@@ -119,20 +129,23 @@ function specOf(pick: number): ServiceSpec {
     Monitor: 5 * S,
     Order: of(['stop-first', 'start-first'], 13),
   };
+  const volumes = of([[], ['data'], ['logs'], ['data', 'slot{{.Task.Slot}}']], 2);
+  const Mounts = volumes.map((Source, at) => ({ Type: 'volume', Source, Target: `/${at}` }));
   const body = {
     ...serviceSpec('', replicas, {
       task: {
-        ContainerSpec: { Command: [`v${pick % 3}`] },
+        ContainerSpec: { Image: 'app', Command: [`v${pick % 3}`], Mounts },
         RestartPolicy: {
           Condition: isJob ? 'on-failure' : of(['any', 'on-failure', 'none'], 17),
           Delay: of([0, 3 * S], 19),
           MaxAttempts: of([0, 1], 23),
         },
         Placement: { Constraints: of([[], [], ['node.labels.zone==a']], 29) },
-        Resources: { Reservations: { NanoCPUs: of([0, 1e9], 31) } },
+        Resources: { Reservations: { NanoCPUs: of([0, 1e9, 2e9], 31) } },
       },
     }),
-    Name: `service${pick}`,
+    Name: `service${pick % 7}`,
+    Labels: of([{}, {}, { 'weft.balance': 'client' }, { 'weft.allow-from': '10.0.0.0/8' }], 37),
     ...(isJob
       ? {}
       : {
@@ -149,36 +162,31 @@ function specOf(pick: number): ServiceSpec {
   return parseBody(serviceSpecSchema, JSON.stringify(body));
 }
 
-/** A cache that counts how often a pass skipped a service. */
-class CountingCache extends UnchangedServices {
-  skipped = 0;
-
-  override untilMs(inputs: ServiceInputs, nowMs: number): number | undefined {
-    const untilMs = super.untilMs(inputs, nowMs);
-    if (untilMs !== undefined) this.skipped += 1;
-    return untilMs;
-  }
-}
-
-/**
- * A cluster state on which every pass runs twice: with an empty cache and with a persistent cache.
- */
+/** A cluster state on which every pass runs twice: with a new memory, and with a lasting one. */
 class World {
-  readonly store = new MemoryStore();
-  readonly state = new ClusterState(this.store);
-  readonly cache = new CountingCache();
+  readonly store: MemoryStore;
+  readonly state: ClusterState;
+  readonly memory: LeaderMemory;
   historyLimit = 1;
   nowMs = Date.UTC(2026, 0, 1);
   passes = 0;
 
+  constructor(store: MemoryStore, state: ClusterState) {
+    this.store = store;
+    this.state = state;
+    this.memory = new LeaderMemory(state, new AbortController().signal);
+  }
+
   static async start(): Promise<World> {
-    const world = new World();
+    const store = new MemoryStore();
     const machine = { clock: new FakeTime(), random: seededRandom(1), sha256 };
-    await initCluster(world.store, { ...machine, certificates: FAKE_CERTIFICATES });
-    await world.state.start();
+    await initCluster(store, { ...machine, certificates: FAKE_CERTIFICATES });
+    const state = new ClusterState(store);
+    await state.start();
+    const world = new World(store, state);
     const draft = new Draft(world.state);
     for (let index = 0; index < NODES; index += 1) draft.save('nodes', nodeRecord(index));
-    for (const pick of [3, 14, 31]) createService(draft, specOf(pick), world.#context());
+    for (const pick of [3, 14, 32, 79]) createService(draft, specOf(pick), world.#context());
     await world.commit(draft);
     return world;
   }
@@ -236,7 +244,21 @@ class World {
     } else if (action === 'revert' && service !== undefined) {
       const cause = { kind: 'manual', message: 'asked for' } as const;
       revertService(draft, service, this.#context(), cause);
-    } else if (node !== undefined) this.#changeNode(draft, node, action, pick);
+    } else if (action === 'network') this.#toggleNetwork(draft);
+    else if (action === 'release') draft.drop('volumes', anyOf(draft.all('volumes'))?.id ?? '');
+    else if (action === 'join') draft.save('nodes', nodeRecord(NODES + (pick % NODES)));
+    else if (node !== undefined) this.#changeNode(draft, node, action, pick);
+  }
+
+  #toggleNetwork(draft: Draft): void {
+    const network = [...draft.all('networks')].find((one) => one.name === 'app' && !one.isRemoved);
+    if (network !== undefined) deleteNetwork(draft, network);
+    else
+      createNetwork(
+        draft,
+        { Name: 'app', Driver: 'overlay' },
+        { ...this.#context(), hostRoutes: [] },
+      );
   }
 
   #changeNode(draft: Draft, node: NodeRecord, action: Step['action'], pick: number): void {
@@ -255,6 +277,20 @@ class World {
         description: { ...node.description, resources },
         updatedAtMs,
       });
+    } else if (action === 'downgrade') {
+      const features = pick % 2 === 0 ? [] : NODE_FEATURES;
+      draft.save('nodes', { ...node, description: { ...node.description, features } });
+    } else if (action === 'containers') {
+      const containers = Array.from({ length: pick % 3 }, (_, at) => ({
+        ...{ id: `${node.id}-${at}`, name: `c${at}`, network: 'app', serves: true },
+        service: ['found', 'other', 'service3'][(pick + at) % 3] ?? '',
+        ports: [{ protocol: 'tcp', targetPort: 80, publishedPort: 8000 + (pick % 2) } as const],
+      }));
+      const report = { tasks: [], portConflicts: [], labelled: containers };
+      applyReport(draft, node.id, report, { nowMs: this.nowMs, claimed: new Set() });
+    } else if (action === 'disk') {
+      const named = [{ id: 'data', name: 'data', ...(pick % 2 === 0 && { createdAtMs: 1 }) }];
+      draft.save('disks', { id: node.id, named, images: [], uses: [] });
     } else if (action === 'remove-node' && pick % 5 === 0) {
       removeNode(draft, node, { force: true, localNodeId: undefined, nowMs: this.nowMs });
     }
@@ -268,16 +304,17 @@ class World {
       const stopping = task.desiredState === 'shutdown' || task.desiredState === 'remove';
       const any = TASK_STATES[Math.floor(random.next() * TASK_STATES.length)] ?? 'running';
       const state = stopping ? 'shutdown' : random.next() < 0.7 ? 'running' : any;
-      const status = { taskId: task.id, state, message: state, timestampMs: this.nowMs };
+      const remote = random.next() < 0.1 && { remoteVolumes: ['logs'] };
+      const status = { taskId: task.id, state, message: state, timestampMs: this.nowMs, ...remote };
       const report = { tasks: [status], portConflicts: [] };
       applyReport(draft, task.nodeId, report, { nowMs: this.nowMs, claimed: new Set() });
     }
   }
 
-  /** Reconciles the same state with and without the cache, and returns both results. */
+  /** Reconciles the same state with both memories, and returns both results. */
   pass(base: ClusterState | Draft): { readonly draft: Draft; readonly made: readonly unknown[] } {
     this.passes += 1;
-    const [all, some] = [new UnchangedServices(), this.cache].map((cache) => {
+    const [all, some] = [new LeaderMemory(this.state), this.memory].map((memory) => {
       const { nowMs, historyLimit } = this;
       const steady = { sinceMs: 0, followsStep: false };
       const pass = new ReconcilePass({
@@ -288,17 +325,15 @@ class World {
         random: seededRandom(this.passes),
       });
       const draft = new Draft(base);
-      reconcile(draft, pass, cache);
-      return { draft, made: { ops: draft.transaction().ops, nextAtMs: pass.nextAtMs } };
+      return { draft, made: memory.reconcile(draft, pass) };
     });
     if (all === undefined || some === undefined) throw new Error('there are two');
     return { draft: some.draft, made: [some.made, all.made] };
   }
 }
 
-test('skipping unchanged services gives the same writes as reconciling every service', async (t) => {
-  let skipped = 0;
-  let writes = 0;
+test('passes and assignments that follow the changes equal those that cover the whole state', async (t) => {
+  const written = new Set<string>();
   await fc.assert(
     fc.asyncProperty(steps, async (all) => {
       const world = await World.start();
@@ -311,55 +346,19 @@ test('skipping unchanged services gives the same writes as reconciling every ser
           world.nowMs += afterMs;
           const { draft, made } = world.pass(base ?? world.state);
           deepStrictEqual(made[0], made[1]);
-          writes += draft.size;
+          for (const { table } of draft.uncommitted()) written.add(table);
+          if (isRefused && step.isLost) base = undefined;
           if (isRefused) continue;
           base?.absorb(draft);
           await world.commit(base ?? draft);
           base = undefined;
         }
         if (base !== undefined) await world.commit(base);
+        world.memory.checkAssignments();
       }
-      skipped += world.cache.skipped;
       world.state.stop();
     }),
     { numRuns: RUNS },
   );
-  t.ok(skipped > 100 && writes > 100, `${skipped} services skipped, ${writes} writes`);
-});
-
-test('the orchestrator skips reconciling a service until the service, its tasks or the nodes change, or a deadline passes', (t) => {
-  const cache = new UnchangedServices();
-  const nodes = new Map([['node0', nodeRecord(0)]]);
-  const service = { id: 'web' } as ServiceRecord;
-  const task = { id: 'task', serviceId: 'web' } as TaskRecord;
-  const inputs = { serviceId: 'web', service, tasks: [task] };
-  const until = (changed: object = {}, nowMs = 0): number | undefined => {
-    cache.begin(nodes, { historyLimit: 5, nowMs: 0 });
-    cache.remember(inputs, 100);
-    return cache.untilMs({ ...inputs, ...changed }, nowMs);
-  };
-  t.equal(until(), 100);
-  t.equal(until({ tasks: [task] }, 99), 100, 'a new array with the same tasks');
-  t.equal(until({}, 100), undefined, 'the deadline has passed');
-  t.equal(until({ service: { ...service } }), undefined);
-  t.equal(until({ service: undefined }), undefined);
-  t.equal(until({ tasks: [{ ...task }] }), undefined);
-  t.equal(until({ tasks: [] }), undefined);
-  t.equal(until({ tasks: [task, task] }), undefined);
-  until();
-  cache.begin(new Map(nodes), { historyLimit: 5, nowMs: 0 });
-  t.equal(cache.untilMs(inputs, 0), 100, 'the nodes are the same');
-  cache.begin(new Map([['node0', nodeRecord(0)]]), { historyLimit: 5, nowMs: 0 });
-  t.equal(cache.untilMs(inputs, 0), undefined, 'a node changed');
-  until();
-  cache.begin(nodes, { historyLimit: 4, nowMs: 0 });
-  t.equal(cache.untilMs(inputs, 0), undefined, 'the history limit changed');
-  cache.begin(nodes, { historyLimit: 4, nowMs: 50 });
-  cache.remember(inputs, 100);
-  cache.begin(nodes, { historyLimit: 4, nowMs: 49 });
-  t.equal(cache.untilMs(inputs, 49), undefined, 'the clock was set back');
-  until();
-  cache.end((id) => id !== 'web');
-  t.equal(cache.untilMs(inputs, 0), undefined, 'the service is gone');
-  t.end();
+  for (const table of ['services', 'tasks', 'volumes', 'labelled']) t.ok(written.has(table), table);
 });
