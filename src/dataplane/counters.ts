@@ -57,8 +57,9 @@ export const DROP_REASONS = [
   'table-full',
   // Reason for dropping the pieces of an encrypted message that lacks one.
   'incomplete-message',
-  // Reason for dropping the DNS queries of a task that floods its node's server.
+  // Reasons for dropping the surplus of a flood of DNS queries or SYNs.
   'query-limited',
+  'syn-limited',
 ] as const;
 export type DropReason = (typeof DROP_REASONS)[number];
 

@@ -33,6 +33,7 @@ import { HostNetworks, isDnsQuery, isDnsResponse } from './host-networks.ts';
 import { Neighbors } from './neighbors.ts';
 import type { Peer, Peers } from './peers.ts';
 import type { Port } from './port.ts';
+import { SynLimits } from './syn-limits.ts';
 
 /** Bit of a MAC's first octet for broadcast and multicast (IEEE 802-2014 section 8.2.2). */
 const GROUP_BIT = 1;
@@ -55,6 +56,7 @@ const NOT_LOCAL = dropIndex('not-local');
 const UNKNOWN_VTEP = dropIndex('unknown-vtep');
 const TOO_BIG = dropIndex('too-big');
 const QUERY_LIMITED = dropIndex('query-limited');
+const SYN_LIMITED = dropIndex('syn-limited');
 const STALE_SYN = dropIndex('stale-syn');
 const MESH_DROPS: Readonly<Record<MeshDrop, number>> = {
   none: NO_BACKEND,
@@ -129,6 +131,7 @@ export class Switch {
   dropsSyns = false;
   readonly #deps: SwitchDeps;
   readonly #neighbors: Neighbors;
+  readonly #synLimits: SynLimits;
   readonly #address = new AddressWords();
   readonly #hostTarget = new HostTarget();
   /**
@@ -141,6 +144,7 @@ export class Switch {
   constructor(deps: SwitchDeps) {
     this.#deps = deps;
     this.#neighbors = new Neighbors({ ...deps, networks: this.#networks });
+    this.#synLimits = new SynLimits(deps.mesh.tracker.writer);
   }
 
   get networks(): ReadonlyMap<number, Network<Port, Peer>> {
@@ -198,12 +202,23 @@ export class Switch {
       return this.multicast?.fromPort(port, nowMs) ?? decision.toNowhere(MULTICAST);
     }
     if (packet.family === 0) return decision.toNowhere(UNSUPPORTED_ETHERTYPE);
-    if (this.dropsSyns && opensConnection(packet.tcpFlags)) return decision.toNowhere(STALE_SYN);
+    if (opensConnection(packet.tcpFlags)) {
+      if (this.dropsSyns) return decision.toNowhere(STALE_SYN);
+      if (!this.#admitsSyn(port, nowMs)) return decision.toNowhere(SYN_LIMITED);
+    }
     if (port.scope === HOST_SCOPE) this.#fromHost(needsChecksum, nowMs);
     else this.#fromTask(port, needsChecksum, nowMs);
     if (decision.isTracked) this.#track(port, nowMs);
     if (decision.action === 'back' && decision.answer === 'echo') writeEchoReply(view, packet);
     return decision;
+  }
+
+  /** Charges a SYN to its sender. A task cannot charge another by forging its address. */
+  #admitsSyn(port: Port, nowMs: number): boolean {
+    const { sourceStart, family } = this.packet;
+    if (port.scope === HOST_SCOPE) this.#address.read(this.#deps.view, sourceStart, family);
+    else this.#address.setIpv4(port.address | 0);
+    return this.#synLimits.admit(this.#address, nowMs);
   }
 
   #fromTask(port: Port, needsChecksum: boolean, nowMs: number): Decision {
