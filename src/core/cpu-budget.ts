@@ -34,19 +34,24 @@ export class CpuBudget {
    *
    * @param usedUs - Reading of the owner's CPU clock.
    * @param earnedUs - Sum of the CPU time that the owner's work has earned.
+   * @param isHostBusy - False if heavy work gains nothing from priority. Work then earns nothing,
+   *   and the budget stays empty for as long as the work exceeds its share.
    */
-  update(nowMs: number, usedUs: number, earnedUs = 0): boolean {
+  update(nowMs: number, usedUs: number, earnedUs = 0, isHostBusy = true): boolean {
     const { percent, percentMax = percent, burstMs } = this.#limits;
     const usPerPercent = 10 * Math.min((nowMs - this.#lastMs) >>> 0, ELAPSED_MS_MAX);
     const grownUs = Math.min(
       percent * usPerPercent + Math.max(0, (earnedUs - this.#lastEarnedUs) | 0),
-      percentMax * usPerPercent,
+      (isHostBusy ? percentMax : percent) * usPerPercent,
     );
-    const spentUs = this.#leftUs > 0 ? Math.max(0, (usedUs - this.#lastUsedUs) | 0) : 0;
+    const spentUs = Math.max(0, (usedUs - this.#lastUsedUs) | 0);
     this.#lastMs = nowMs;
     this.#lastUsedUs = usedUs;
     this.#lastEarnedUs = earnedUs;
-    this.#leftUs = Math.min(burstMs * 1_000, this.#leftUs + grownUs - spentUs);
+    // Work without priority makes no debt.
+    const unpaidUs = isHostBusy ? 0 : Math.min(spentUs, grownUs);
+    const paidUs = this.#leftUs > 0 ? spentUs : unpaidUs;
+    this.#leftUs = Math.min(burstMs * 1_000, this.#leftUs + grownUs - paidUs);
     return this.#leftUs > 0;
   }
 }

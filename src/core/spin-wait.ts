@@ -10,6 +10,11 @@ const NEVER = new Int32Array(new SharedArrayBuffer(4));
  */
 export function spinWait(spins: number): number {
   if (spins < SPINS_MAX) return spins + 1;
-  Atomics.wait(NEVER, 0, 0, SLEEP_MS);
+  nap();
   return spins;
+}
+
+/** Blocks the calling thread for 50 µs. */
+export function nap(): void {
+  Atomics.wait(NEVER, 0, 0, SLEEP_MS);
 }

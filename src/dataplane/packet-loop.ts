@@ -373,13 +373,13 @@ export class PacketLoop {
     const ready = this.#epoll.wait(this.timeoutMs);
     const nowMs = this.#clock.nowMs();
     this.#setLag(this.#lag.turn(toTicks(nowMs), ready > 0));
-    this.#io.priority.pace(nowMs | 0, this.#earnedUs());
     this.#counters.add(WAKEUPS, 1);
     this.#events += ready;
     for (let index = 0; index < ready; index += 1) this.#serve(this.#epoll.token(index), nowMs);
     this.#fastPath?.collectNews(nowMs); // No waiting SYN should pay for earlier connections.
     if (!this.#searchData.isEmpty) this.#searchData.release(nowMs, this.#resend);
     if (nowMs >= this.#nextSweepMs) this.#sweep(nowMs);
+    this.#io.priority.pace(nowMs | 0, this.#earnedUs());
   }
 
   close(): void {

@@ -41,3 +41,12 @@ test('a long rest saves no more than the burst', (t) => {
   t.notOk(budget.update(later + 120, 120_000));
   t.end();
 });
+
+test('on an idle host, heavy work stays ordinary until it ends', (t) => {
+  const budget = new CpuBudget(LIMITS, 0, 0);
+  const steps = Array.from({ length: 100 }, (_, step) => (step + 1) * 10);
+  const promoted = steps.filter((ms) => budget.update(ms, ms * 500, ms * 1_000, false));
+  t.equal(promoted.at(-1), 240);
+  t.ok(budget.update(1_050, 500_000, 1_000_000, false));
+  t.end();
+});

@@ -1,6 +1,9 @@
 import { availableParallelism } from 'node:os';
+import { CoreContention } from '../../core/core-contention.ts';
 import { type BudgetLimits, CpuBudget } from '../../core/cpu-budget.ts';
+import { nap } from '../../core/spin-wait.ts';
 import { addressOf, clockGettime } from '../linux/ffi.ts';
+import { openWaitClock } from './core-wait.ts';
 import { isRealTime, ORDINARY, priorityState, setLevel, THIS_THREAD } from './real-time.ts';
 
 /** Clock of the calling thread's CPU time (linux/time.h). */
@@ -8,6 +11,8 @@ const CLOCK_THREAD_CPUTIME_ID = 3;
 /** Minimum interval between two readings of a CPU clock. */
 const INTERVAL_MS = 10;
 
+/** CPU time per millisecond above which work is heavy. */
+const HEAVY_US_PER_MS = 200;
 /** Divisor of all shares. A single core must leave more to the host. */
 const DIVISOR = availableParallelism() === 1 ? 2 : 1;
 
@@ -15,11 +20,22 @@ const DIVISOR = availableParallelism() === 1 ? 2 : 1;
 export interface Allowance extends BudgetLimits {
   /** Real-time level. A higher level preempts a lower one. */
   readonly level: number;
+  /**
+   * True if the work is twice as fast in batches, which a thread that preempts its clients never
+   * finds. Heavy work then has priority only on a busy host, and naps at each call of `pace`.
+   */
+  readonly batches?: true;
 }
 
 /** The levels lie below those of the kernel's threads, and of typical real-time programs. */
 export const ALLOWANCES: Readonly<Record<'packets' | 'dns' | 'control' | 'etcd', Allowance>> = {
-  packets: { level: 3, percent: 10 / DIVISOR, percentMax: 80 / DIVISOR, burstMs: 100 },
+  packets: {
+    level: 3,
+    percent: 10 / DIVISOR,
+    percentMax: 80 / DIVISOR,
+    burstMs: 100,
+    batches: true,
+  },
   dns: { level: 2, percent: 30 / DIVISOR, burstMs: 200 },
   control: { level: 1, percent: 50 / DIVISOR, burstMs: 2_000 },
   etcd: { level: 1, percent: 50 / DIVISOR, burstMs: 1_000 },
@@ -49,13 +65,18 @@ export class Governor {
   /** A `struct timespec`. Its own buffer keeps it outside V8's moving heap. */
   readonly #time = new Int32Array(new ArrayBuffer(16));
   readonly #timeAddress = addressOf(new Uint8Array(this.#time.buffer));
+  readonly #contention = new CoreContention();
+  readonly #waitedUs: (() => number) | undefined;
   #budget: CpuBudget | undefined;
   #lastMs = 0;
+  #lastUsedUs = 0;
+  #isBatching = false;
   #isPromoted = false;
 
   constructor(allowance: Allowance, group: ThreadGroup = {}) {
     this.#allowance = allowance;
     this.#group = group;
+    this.#waitedUs = this.#isOn && allowance.batches === true ? openWaitClock() : undefined;
   }
 
   /**
@@ -66,11 +87,20 @@ export class Governor {
    */
   pace(nowMs: number, earnedUs = 0): void {
     if (!this.#isOn) return;
+    if (this.#isBatching) nap();
     if (this.#budget !== undefined && (nowMs - this.#lastMs) >>> 0 < INTERVAL_MS) return;
-    this.#lastMs = nowMs;
     const usedUs = this.#usedUs();
+    const isHeavy =
+      ((usedUs - this.#lastUsedUs) | 0) > ((nowMs - this.#lastMs) | 0) * HEAVY_US_PER_MS;
+    this.#lastMs = nowMs;
+    this.#lastUsedUs = usedUs;
+    const wasOrdinary = this.#budget !== undefined && !this.#isPromoted;
     this.#budget ??= new CpuBudget(this.#allowance, nowMs, usedUs);
-    const isWithin = this.#budget.update(nowMs, usedUs, earnedUs);
+    const isHostBusy =
+      this.#waitedUs === undefined ||
+      this.#contention.update(nowMs, usedUs, this.#waitedUs(), wasOrdinary);
+    const isWithin = this.#budget.update(nowMs, usedUs, earnedUs, isHostBusy);
+    this.#isBatching = this.#allowance.batches === true && isWithin && isHeavy;
     if (isWithin !== this.#isPromoted) this.#set(isWithin);
   }
 
