@@ -7,8 +7,8 @@ import { SERVER_PORT } from '../http.ts';
 import type { Measurement } from '../measurements.ts';
 import { SPIN, withPrograms } from './workloads.ts';
 
-/** Time after which a flood has filled the queues, and has used up any burst of priority. */
-const FLOOD_START_MS = 500;
+/** Time after which a flood has filled the queues, and has used up the bursts that weft allows. */
+const FLOOD_START_MS = 1_500;
 
 export const CONNECT_TIME: Measurement = {
   figures: [{ name: 'connect-p99', unit: 'ms' }],

@@ -1,4 +1,5 @@
 // Programs that compete with the network. Each has its own session, and so the weight of a container.
+import { execFileSync } from 'node:child_process';
 import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
 import { dirname } from 'node:path';
@@ -63,10 +64,14 @@ export const thrashingTask: Workload = async (ground) => {
   };
 };
 
-/** Returns the command of a weft that shares its memory with the {@link thrashingTask}. */
+/** Returns the command for the pair `name`, whose agents share their memory with the {@link thrashingTask}. */
 export async function weftOnSmallHost(ground: Ground, name: string): Promise<readonly string[]> {
   const { lab, hosts } = ground;
   const { enter } = await ground.once(smallHost);
+  // On a real host, the run directory with the connection table is in memory.
+  for (const host of ['a', 'b']) {
+    execFileSync('mount', ['--mkdir', '-t', 'tmpfs', 'weft', `${lab.folder}/${name}-${host}-run`]);
+  }
   // A cgroup can evict only the pages that it has loaded, and that no other agent has locked.
   const node = `${lab.folder}/${name}-node`;
   await lab.exec(hosts[0], [...enter, 'cp', '--reflink=never', process.execPath, node]);
