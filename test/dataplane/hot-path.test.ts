@@ -195,6 +195,7 @@ test('a refused SYN and a flood of held SYNs allocate no memory', (t) => {
   const reset = ethernetFrame({ from: BOB, to: ALICE, ...numbers, tcpFlags: TCP_RST | TCP_ACK });
   const bytes = bytesPerCall(CALLS, (calls) => {
     for (let call = 0; call < calls; call++) {
+      world.mesh.tracker.writer.handshakes += 1; // Other clients keep the limit for SYNs away.
       world.bytes.set(syn, world.start);
       decideOnce(world, 'alice', syn.length, NOW_MS);
       world.bytes.set(reset, world.start);
