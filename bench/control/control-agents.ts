@@ -1,9 +1,10 @@
 // Runs simulated nodes: `node control-agents.ts MANAGER:PORT TOKEN COUNT`.
 //
-// All nodes join at once, and each opens a real session. Their tasks run no program and only report
+// The nodes join concurrently, and each opens a real session. Their tasks run no program and only report
 // their states after a delay. The nodes do not gossip. The script prints `ready` when all nodes
 // have joined, and exits when standard input closes. See `SimulatedNodes` for the other lines.
 
+import { setTimeout as delay } from 'node:timers/promises';
 import { SILENT_LOG } from '../../src/core/capabilities.ts';
 import { newCertificateRequest } from '../../src/io/pki/node-key.ts';
 import { systemScope } from '../../src/io/system.ts';
@@ -20,6 +21,9 @@ import type {
 import { simulatedAddress } from './simulated-nodes.ts';
 import { SimulatedTasks } from './simulated-tasks.ts';
 
+/** Interval between the joins' starts. Real hosts do not wait for each other's handshakes. */
+const START_INTERVAL_MS = 5;
+
 const [managerAddress = '', token = '', count = '0'] = process.argv.slice(2);
 /** IDs of the services of which a node has had a task. BOUNDED by the benchmark's services. */
 const assigned = new Set<string>();
@@ -31,6 +35,7 @@ await Promise.all(Array.from({ length: Number(count) }, (_, index) => join(index
 console.log('ready');
 
 async function join(index: number): Promise<void> {
+  await delay(index * START_INTERVAL_MS);
   const description: NodeDescription = {
     hostname: `simulated${index + 1}`,
     platform: { architecture: 'x86_64', os: 'linux' },
@@ -65,8 +70,8 @@ async function join(index: number): Promise<void> {
           keys = (assignments.gossipKeys?.keys ?? []).map(({ id }) => id);
           announceServices(assignments);
           tasks.assign(assignments);
-          // A copy of all services for each node would not fit into one process.
-          Object.assign(assignments, { services: [] });
+          // A copy of these lists for each node would not fit into one process.
+          Object.assign(assignments, { services: [], nodes: [] });
         },
         connected: (manager) => {
           sessions += manager === undefined ? -1 : 1;

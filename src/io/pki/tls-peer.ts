@@ -16,8 +16,11 @@ const INTERMEDIATES_MAX = 3;
 const ROOT_HAS_ISSUER = 'UNABLE_TO_GET_ISSUER_CERT';
 
 /** Identifies the client of a server with `tlsServerOptions`. `trust` has its roots in PEM. */
-export function peerOf(socket: TLSSocket, trust: string): Peer {
-  const certificate = socket.getPeerX509Certificate();
+export function peerOf(
+  socket: TLSSocket,
+  trust: string,
+  certificate: X509Certificate | undefined = socket.getPeerX509Certificate(),
+): Peer {
   if (certificate === undefined) return { kind: 'none' };
   const identity = identityOf(certificate.toLegacyObject().subject ?? {});
   if (!socket.authorized) {
@@ -114,10 +117,13 @@ export class ConnectionPeers {
   }
 
   #verify(socket: TLSSocket): Verified {
-    const verified = this.#verified.get(socket) ?? {
-      peer: peerOf(socket, this.trust),
+    const known = this.#verified.get(socket);
+    if (known !== undefined) return known;
+    const certificate = socket.getPeerX509Certificate();
+    const verified = {
+      peer: peerOf(socket, this.trust, certificate),
       trust: this.trust,
-      expiresAtMs: socket.getPeerX509Certificate()?.validToDate.getTime() ?? 0,
+      expiresAtMs: certificate?.validToDate.getTime() ?? 0,
       isUsed: false,
     };
     this.#verified.set(socket, verified);

@@ -7,6 +7,8 @@ const HEARTBEATS_MISSED_MAX = 3;
 const SUSPECT_EPSILON_MS = 500;
 /** Multiplier of the timeout until a node first connects to this leader. */
 const FIRST_CONTACT_FACTOR = 2;
+/** Time in which a small manager surely shakes hands with a hundred nodes, twice with each. */
+const QUEUE_MS_PER_100_NODES = 3_000;
 /** Multiplier of the nodes' heartbeat timeout while the leader itself is overloaded. */
 const OVERLOAD_FACTOR = 4;
 /** Interval between the starts of two probes of an overdue node's host. */
@@ -47,6 +49,8 @@ interface Watched {
   readonly contact: 'heard' | 'expected' | 'unknown';
   /** Time of the announcement of a restart. */
   readonly announcedMs: number | undefined;
+  /** Start of the node's session, or of the wait for it. */
+  readonly sinceMs: number;
   verdict: Exclude<Verdict, 'down'>;
   /** Start of the agent's timeouts. Later than `heardMs` after a stall or an outage. */
   fromMs: number;
@@ -86,6 +90,10 @@ export class NodeLiveness {
     return this.#nodes.keys();
   }
 
+  get size(): number {
+    return this.#nodes.size;
+  }
+
   /** Returns the verdict of the last check or message. A node that is not tracked is down. */
   verdictOf(nodeId: string): Verdict {
     return this.#nodes.get(nodeId)?.verdict ?? 'down';
@@ -98,7 +106,7 @@ export class NodeLiveness {
   expect(nodeId: string, fromMs: number, { cause, isUnknown = false }: ExpectedNode = {}): void {
     if (this.#nodes.has(nodeId)) return;
     this.#nodes.set(nodeId, {
-      ...heardAt(fromMs),
+      ...heardAt(fromMs, fromMs),
       contact: isUnknown ? 'unknown' : 'expected',
       verdict: cause ?? 'present',
       announcedMs: cause === 'restart' ? fromMs : undefined,
@@ -107,7 +115,7 @@ export class NodeLiveness {
 
   /** Records that a node opens a session, which ends every absence. */
   recordSession(nodeId: string, nowMs: number): void {
-    this.#nodes.set(nodeId, heardAt(nowMs));
+    this.#nodes.set(nodeId, heardAt(nowMs, nowMs));
   }
 
   /**
@@ -115,16 +123,17 @@ export class NodeLiveness {
    * announcement, so only a much later heartbeat ends a restart.
    */
   recordHeartbeat(nodeId: string, nowMs: number): void {
-    const { announcedMs } = this.#nodes.get(nodeId) ?? {};
+    const { announcedMs, sinceMs = Number.NEGATIVE_INFINITY } = this.#nodes.get(nodeId) ?? {};
     const isExiting =
       announcedMs !== undefined &&
       nowMs < announcedMs + this.#times().heartbeatMs * HEARTBEATS_MISSED_MAX;
-    this.#nodes.set(nodeId, heardAt(nowMs, isExiting ? announcedMs : undefined));
+    this.#nodes.set(nodeId, heardAt(nowMs, sinceMs, isExiting ? announcedMs : undefined));
   }
 
   /** Records that a node's agent exits and will return. A node that is down stays down. */
   recordRestart(nodeId: string, nowMs: number): void {
-    if (this.#nodes.has(nodeId)) this.#nodes.set(nodeId, heardAt(nowMs, nowMs));
+    const node = this.#nodes.get(nodeId);
+    if (node !== undefined) this.#nodes.set(nodeId, heardAt(nowMs, node.sinceMs, nowMs));
   }
 
   /** Records the result of a probe that {@link NodeLiveness.check} has requested. */
@@ -194,7 +203,8 @@ export class NodeLiveness {
       }
       node.verdict = verdict;
       // The probes start with the first missed heartbeat, and thus delay no verdict on a dead host.
-      const dueMs = Math.max(node.heardMs + times.heartbeatMs, node.probedMs + PROBE_INTERVAL_MS);
+      const overdueMs = Math.max(node.heardMs, this.#queuedUntilMs(node)) + times.heartbeatMs;
+      const dueMs = Math.max(overdueMs, node.probedMs + PROBE_INTERVAL_MS);
       if (node.isProbing || !hasPassed(dueMs)) continue;
       node.isProbing = true;
       node.probedMs = nowMs;
@@ -203,10 +213,19 @@ export class NodeLiveness {
     return { changed, probes, nextMs };
   }
 
+  /**
+   * Returns the time until which a node's connections may wait for their handshakes, because all
+   * nodes of a large cluster connect at once. Gossip's word needs no such patience.
+   */
+  #queuedUntilMs({ isSuspected, sinceMs }: Watched): number {
+    if (isSuspected) return Number.NEGATIVE_INFINITY;
+    return sinceMs + Math.floor(this.#nodes.size / 100) * QUEUE_MS_PER_100_NODES;
+  }
+
   #judge(node: Watched, times: LivenessTimes, hasPassed: (atMs: number) => boolean): Verdict {
     const isRestarting = node.announcedMs !== undefined;
     const timeoutMs = timeoutOf(node, times);
-    if (!hasPassed(node.fromMs + timeoutMs)) {
+    if (!hasPassed(Math.max(node.fromMs, this.#queuedUntilMs(node)) + timeoutMs)) {
       if (node.verdict === 'present') return 'present';
       return isRestarting ? 'restart' : 'silence';
     }
@@ -259,9 +278,10 @@ export class NodeLiveness {
   }
 }
 
-function heardAt(nowMs: number, announcedMs?: number): Watched {
+function heardAt(nowMs: number, sinceMs: number, announcedMs?: number): Watched {
   return {
     heardMs: nowMs,
+    sinceMs,
     contact: 'heard',
     announcedMs,
     verdict: announcedMs === undefined ? 'present' : 'restart',

@@ -18,6 +18,8 @@ import { type LeaderGossip, REACH_CHECK_MS, ReachWatch } from './reach-watch.ts'
 const RETRY: Backoff = [1_000, 1_000];
 /** Maximum lateness of a timer. More indicates that this manager is overloaded. */
 const TIMER_DELAY_MS_MAX = 250;
+/** Number of nodes that add a millisecond to the pause between checks. Each check visits them all. */
+const NODES_PER_PAUSE_MS = 10;
 
 /** Checks within about a second whether a kernel answers a TCP connection. Never rejects. */
 export type ProbeHost = (address: string, port: number) => Promise<boolean>;
@@ -43,6 +45,8 @@ export class NodeMonitor {
   readonly #reach: ReachWatch | undefined;
   #times: LivenessTimes;
   #timer: { readonly atMs: number; readonly cancel: CancelSchedule } | undefined;
+  /** Earliest time of the next check. */
+  #pauseEndMs = Number.NEGATIVE_INFINITY;
 
   constructor(context: MonitorContext) {
     this.#context = context;
@@ -111,10 +115,14 @@ export class NodeMonitor {
     // After a stall, another event can come before the overdue timer.
     if (this.#timer !== undefined) this.timerFired(this.#timer.atMs);
     this.#timer?.cancel();
-    const { changed, probes, nextMs } = this.liveness.check(clock.nowMs());
-    this.#timer = Number.isFinite(nextMs)
-      ? { atMs: nextMs, cancel: scope.after(nextMs - clock.nowMs(), () => this.check()) }
-      : undefined;
+    const nowMs = clock.nowMs();
+    if (nowMs < this.#pauseEndMs) {
+      this.#planCheck(this.#pauseEndMs);
+      return;
+    }
+    this.#pauseEndMs = nowMs + Math.floor(this.liveness.size / NODES_PER_PAUSE_MS);
+    const { changed, probes, nextMs } = this.liveness.check(nowMs);
+    this.#planCheck(nextMs);
     for (const nodeId of probes) void this.#probe(nodeId);
     for (const nodeId of changed) {
       this.#unstored.add(nodeId);
@@ -125,6 +133,12 @@ export class NodeMonitor {
       } else log.warn({ nodeId, cause: verdict }, 'node sends no heartbeats, and keeps its tasks');
     }
     if (changed.length > 0) this.#storing.wake();
+  }
+
+  #planCheck(atMs: number): void {
+    this.#timer = Number.isFinite(atMs)
+      ? { atMs, cancel: this.#context.scope.at(atMs, () => this.check()) }
+      : undefined;
   }
 
   /** Returns the verdict on a node whose agent is present. Undefined if gossip reaches it. */

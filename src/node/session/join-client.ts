@@ -52,7 +52,8 @@ export async function requestJoin<Joined>(
       if (client !== undefined && !(error instanceof HttpError)) throw error;
       const message = errorText(error);
       last = new Error((await clockFault(error, manager)) ?? message, { cause: error });
-      if (isCrowded(error) && round < ROUNDS_MAX) waiting.push({ manager, round: round + 1 });
+      if (isCrowded(error, trust !== undefined) && round < ROUNDS_MAX)
+        waiting.push({ manager, round: round + 1 });
       if (!(error instanceof HttpError) || error.detail.code !== 'STATUS') continue;
       if (error.detail.status === UNAUTHORIZED) throw invalid(error.message, 'JoinToken', error);
       break;
@@ -61,7 +62,9 @@ export async function requestJoin<Joined>(
   throw new LocalApiError(400, last?.message ?? 'No manager was given', { cause: last });
 }
 
-function isCrowded(error: unknown): boolean {
-  const detail = error instanceof HttpError ? error.detail : undefined;
-  return detail?.code === 'UNREACHABLE' && CROWDED_CODES.includes(detail.systemCode);
+/** @param hasAnswered - True if the manager has shown its root, so that a lost SYN means a full queue. */
+function isCrowded(error: unknown, hasAnswered: boolean): boolean {
+  if (!(error instanceof HttpError) || error.detail.code !== 'UNREACHABLE') return false;
+  const { systemCode } = error.detail;
+  return CROWDED_CODES.includes(systemCode) || (hasAnswered && systemCode === 'ETIMEDOUT');
 }

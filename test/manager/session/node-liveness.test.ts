@@ -396,3 +396,20 @@ test('random faults within the limits cost no task, and a dead host always loses
   }
   t.same(failures, []);
 });
+
+test('the nodes of a large cluster get time to connect, unless gossip has lost them', async (t) => {
+  const liveness = new NodeLiveness(() => ({ ...DEFAULTS, outageGraceMs: 0 }));
+  for (let index = 0; index < 1_050; index += 1) liveness.expect(`n${index}`, 0);
+  liveness.recordSession('n0', 0);
+  liveness.recordHeartbeat('n0', 0);
+  liveness.suspect('n1', GOSSIP_MS);
+  t.same(liveness.check(GOSSIP_MS).probes, ['n1']);
+  liveness.recordProbe('n1', false, 5_500);
+  t.same(liveness.check(5_500).changed, ['n1']);
+  t.equal(liveness.verdictOf('n1'), 'down');
+  t.same(liveness.check(34_999), { changed: [], probes: [], nextMs: 35_000 });
+  t.same(liveness.check(44_999).changed, []);
+  t.same(liveness.check(45_000).changed, ['n0'], 'a node with a session gets 30 s more');
+  t.same(liveness.check(59_999).changed, []);
+  t.equal(liveness.check(60_000).changed.length, 1_048, 'and so do the others');
+});
