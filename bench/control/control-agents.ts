@@ -4,7 +4,7 @@
 // their states after a delay. The nodes do not gossip. The script prints `ready` when all nodes
 // have joined, and exits when standard input closes. See `SimulatedNodes` for the other lines.
 
-import { setTimeout as delay } from 'node:timers/promises';
+import { setImmediate } from 'node:timers/promises';
 import { SILENT_LOG } from '../../src/core/capabilities.ts';
 import { newCertificateRequest } from '../../src/io/pki/node-key.ts';
 import { systemScope } from '../../src/io/system.ts';
@@ -21,8 +21,7 @@ import type {
 import { simulatedAddress } from './simulated-nodes.ts';
 import { SimulatedTasks } from './simulated-tasks.ts';
 
-/** Interval between the joins' starts. Real hosts do not wait for each other's handshakes. */
-const START_INTERVAL_MS = 5;
+const STARTS_PER_TURN = 10;
 
 const [managerAddress = '', token = '', count = '0'] = process.argv.slice(2);
 /** IDs of the services of which a node has had a task. BOUNDED by the benchmark's services. */
@@ -31,11 +30,16 @@ let sessions = 0;
 let started = 0;
 
 process.stdin.resume().once('end', () => process.exit());
-await Promise.all(Array.from({ length: Number(count) }, (_, index) => join(index)));
+const joins: Promise<void>[] = [];
+for (let index = 0; index < Number(count); index += 1) {
+  joins.push(join(index));
+  // A real host answers its handshake at once. This thread does so only with few starts per turn.
+  if (index % STARTS_PER_TURN === 0) await setImmediate();
+}
+await Promise.all(joins);
 console.log('ready');
 
 async function join(index: number): Promise<void> {
-  await delay(index * START_INTERVAL_MS);
   const description: NodeDescription = {
     hostname: `simulated${index + 1}`,
     platform: { architecture: 'x86_64', os: 'linux' },

@@ -55,7 +55,7 @@ export async function* controlLargeRows({ only }: BenchOptions): AsyncGenerator<
   }
 }
 
-export async function startManagers(lab: Lab, program: string): Promise<readonly LabAgent[]> {
+async function startManagers(lab: Lab, program: string): Promise<readonly LabAgent[]> {
   const agents = Array.from(
     { length: MANAGERS },
     (_, index) => new LabAgent(lab, lab.addHost(`host${index + 1}`), program),
@@ -72,7 +72,7 @@ export async function startManagers(lab: Lab, program: string): Promise<readonly
 }
 
 /** Joins all nodes at once, starts their tasks, uses the API, and cuts the leader's host off. */
-export async function* measure(
+async function* measure(
   lab: Lab,
   managers: readonly LabAgent[],
   count: number,
