@@ -16,6 +16,8 @@ const MANAGERS = 3;
 const REQUESTS = 100;
 /** Time in which a leader notices missing heartbeats. */
 const VERDICT_MS = 20_000;
+/** Time for which a new leader of this many nodes waits for their sessions. */
+const FIRST_CONTACT_S = 60;
 const WAIT_MS = 120_000;
 const GOAL = 'goal';
 const MEDIAN = 'median';
@@ -99,7 +101,7 @@ async function* measure(
   lab.setLink(leader.host, false);
   await leader.kill();
   await nodes.until(() => nodes.opened >= reopened && nodes.sessions === count);
-  yield row('large-failover', 's', seconds(), GOAL, [30]);
+  yield row('large-failover', 's', seconds(), GOAL, [FIRST_CONTACT_S]);
   const successor = await leaderOf(followers);
   await nodes.assignedMs(await createService(successor.api, 'after', 1));
   await delay(VERDICT_MS);
