@@ -7,6 +7,7 @@ import { parseArgs } from 'node:util';
 import { balancePeers, balanceRows, benchBalance } from './balance.ts';
 import { benchBusy, busyPeers, busyRows } from './busy/busy.ts';
 import { benchCluster, clusterPeers, clusterRows } from './cluster/cluster.ts';
+import { benchWorker, workerPeers, workerRows } from './cluster/worker.ts';
 import { benchControl, controlPeers, controlRows } from './control/control.ts';
 import { benchDataPlane, dataPlanePeers, dataPlaneRows } from './data-plane/data-plane.ts';
 import { benchVisibility, visibilityRows } from './data-plane/visibility.ts';
@@ -22,7 +23,7 @@ import { printMarkdown, printRow, printTable } from './rows.ts';
 import { benchStart, startPeers, startRows } from './start-time.ts';
 import { benchTables, tablePeers, tableRows } from './tables.ts';
 
-const USAGE = `npm run bench -- dataplane|busy|tables|gossip|control|cluster|docker|dns|failover|start|visibility|balance|http [FLAG…]
+const USAGE = `npm run bench -- dataplane|busy|tables|gossip|control|cluster|worker|docker|dns|failover|start|visibility|balance|http [FLAG…]
 
   --seconds N         length of one throughput run (3)
   --runs N            runs of each measurement; rows show the median (5)
@@ -36,7 +37,7 @@ const USAGE = `npm run bench -- dataplane|busy|tables|gossip|control|cluster|doc
   --duration SECONDS  cluster: period of service changes, rounded up to whole minutes (600)
   --with-tasks        cluster: each node also runs a task of a service that does not change
   --checkout DIR      cluster: measure the program of another checkout
-  --baseline COMMIT   control, visibility, start: the commit to compare with
+  --baseline COMMIT   control, visibility, start, worker: the commit to compare with
   --json              print one line of JSON per row, as soon as the row is measured
   --markdown          print a Markdown table, with the command and the machine
 `;
@@ -48,6 +49,7 @@ const AREAS = {
   tables: { bench: benchTables, rows: tableRows, peers: tablePeers },
   control: { bench: benchControl, rows: controlRows, peers: controlPeers },
   cluster: { bench: benchCluster, rows: clusterRows, peers: clusterPeers },
+  worker: { bench: benchWorker, rows: workerRows, peers: workerPeers },
   docker: { bench: benchDocker, rows: dockerRows, peers: dockerPeers },
   dns: { bench: benchDns, rows: dnsRows, peers: dnsPeers },
   failover: { bench: benchFailover, rows: failoverRows, peers: failoverPeers },

@@ -41,6 +41,25 @@ export async function createSteadyService(api: HttpClient): Promise<void> {
   });
 }
 
+/** Creates services without tasks. Each ten of them share a network, and one of those publishes a port. */
+export async function createCrowd(api: HttpClient, services: number): Promise<void> {
+  for (let first = 0; first < services; first += 10) {
+    const network = `crowd-${first}`;
+    await api.json('POST', '/networks/create', { body: { Name: network, Driver: 'overlay' } });
+    const group = Array.from({ length: 10 }, (_, index) => ({
+      Name: `crowd-${first + index}`,
+      Labels: { 'weft.runtime': 'process' },
+      TaskTemplate: {
+        ContainerSpec: { Image: 'none', Command: LISTENER },
+        Networks: [{ Target: network }],
+      },
+      Mode: { Replicated: { Replicas: 0 } },
+    }));
+    const port = PORT + 1 + first;
+    await Promise.all(group.map((one, index) => create(api, index ? one : published(one, port))));
+  }
+}
+
 /** Counts the running tasks in the cluster. */
 export async function runningTasks(api: HttpClient): Promise<number> {
   const tasks = (await api.json('GET', '/tasks')) as readonly { Status: { State: string } }[];
@@ -60,8 +79,8 @@ function spec(replicas: number, release: string): object {
   };
 }
 
-function published(service: object): object {
-  const port = { Protocol: 'tcp', PublishedPort: PORT, TargetPort: PORT };
+function published(service: object, publishedPort = PORT): object {
+  const port = { Protocol: 'tcp', PublishedPort: publishedPort, TargetPort: PORT };
   return { ...service, EndpointSpec: { Ports: [port] } };
 }
 
