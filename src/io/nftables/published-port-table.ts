@@ -15,7 +15,12 @@ import { formatRestriction } from '../../protocol/options/port-restrictions.ts';
 import { readOwnSysctl, type Sysctls, writeSysctls } from '../linux/sysctls.ts';
 import { type RunCommand, runCommand } from '../process.ts';
 import { type FlowEnds, forgetUdpFlows, type TrackedFlow } from '../routing/conntrack.ts';
-import { ROUTE_MARKS_TABLE } from '../routing/route-marks.ts';
+import {
+  ROUTE_MARKS_TABLE,
+  type RouteMarks,
+  renderRouteMarks,
+  routeMarkSets,
+} from '../routing/route-marks.ts';
 import { readNftCounters, readNftElements } from './nft-reader.ts';
 import { NftTable } from './nft-table.ts';
 import {
@@ -31,6 +36,7 @@ import {
   restrictedGroups,
 } from './port-restriction-rules.ts';
 import {
+  type ElementChange,
   type ElementSet,
   elementChanges,
   elementSets,
@@ -102,8 +108,8 @@ export class PublishedPortTable {
   readonly #rules: NftTable;
   readonly #timeouts: NftTable;
   readonly #marks: NftTable;
-  /** Last ruleset of table `inet weft-routes`. */
-  #marksRuleset: string | undefined;
+  /** Content of table `inet weft-routes`. */
+  #marked: RouteMarks | undefined;
   /** Result of the last successful update. Undefined while the kernel's table is unknown. */
   #published: Published | undefined;
   /** Counts of earlier versions of the table, by counter. BOUNDED by the restricted ports. */
@@ -160,7 +166,7 @@ export class PublishedPortTable {
       const tables = [
         { table: this.#rules, elements: this.#published?.elements },
         { table: this.#timeouts, elements: [] },
-        { table: this.#marks, elements: [] },
+        { table: this.#marks, elements: this.#marked && routeMarkSets(this.#marked) },
       ];
       for (const { table, elements } of tables) {
         const difference = elements && (await table.difference(elements));
@@ -184,12 +190,21 @@ export class PublishedPortTable {
     });
   }
 
-  /** Replaces table `inet weft-routes` if the ruleset differs. A failure leaves it unchanged. */
-  async markRoutes(ruleset: string): Promise<void> {
+  /** Updates table `inet weft-routes`. Runs `nft` only for new rules. A failure changes nothing. */
+  async markRoutes(marks: RouteMarks): Promise<void> {
     await this.#serial.run(async () => {
-      if (ruleset !== this.#marksRuleset) await this.#marks.load(ruleset);
-      this.#marksRuleset = ruleset;
+      if (!(await this.#changeMarks(marks))) await this.#marks.load(renderRouteMarks(marks));
+      this.#marked = marks;
     });
+  }
+
+  /** Updates the VIPs of that table. Returns false if the whole table must be reloaded. */
+  async #changeMarks(marks: RouteMarks): Promise<boolean> {
+    const rulesOf = (one: RouteMarks) => ({ ...one, taskSubnets: [...one.taskSubnets.keys()] });
+    const before = this.#marked;
+    if (before === undefined || !isDeepStrictEqual(rulesOf(before), rulesOf(marks))) return false;
+    const changes = elementChanges(routeMarkSets(before), routeMarkSets(marks));
+    return await this.#tryChange(this.#marks, changes);
   }
 
   /**
@@ -273,9 +288,9 @@ export class PublishedPortTable {
   /** Reloads weft's tables if another program has changed or deleted them. */
   async restore(): Promise<void> {
     await this.#serial.run(async () => {
-      const areMarksLost = (await this.#marks.difference([])) !== undefined;
-      if (areMarksLost && this.#marksRuleset !== undefined)
-        await this.#marks.load(this.#marksRuleset);
+      const marked = this.#marked;
+      if (marked && (await this.#marks.difference(routeMarkSets(marked))) !== undefined)
+        await this.#marks.load(renderRouteMarks(marked));
       const published = this.#published;
       if (published === undefined) return;
       if ((await this.#rules.difference(published.elements)) === undefined) return;
@@ -301,13 +316,19 @@ export class PublishedPortTable {
     if (!isDeepStrictEqual(this.#published.floating, wanted.floating)) return false;
     if (!isDeepStrictEqual(this.#published.restricted, wanted.restricted)) return false;
     const changes = elementChanges(this.#published.elements, wanted.elements);
+    if (!(await this.#tryChange(this.#rules, changes))) return false;
+    this.#published = wanted;
+    return true;
+  }
+
+  async #tryChange(table: NftTable, changes: readonly ElementChange[]): Promise<boolean> {
+    const others = [this.#rules, this.#timeouts, this.#marks].filter((one) => one !== table);
     try {
-      if (changes.length > 0) await this.#rules.change(changes, [this.#timeouts, this.#marks]);
-      this.#published = wanted;
+      if (changes.length > 0) await table.change(changes, others);
       return true;
     } catch (error) {
-      const fields = { error: String(error) };
-      this.#log.warn(fields, 'cannot update table inet weft: replacing it');
+      const fields = { table: table.name, error: String(error) };
+      this.#log.warn(fields, 'cannot update an nftables table: replacing it');
       return false;
     }
   }
@@ -318,7 +339,7 @@ export class PublishedPortTable {
       this.#published = undefined;
       await this.#rules.remove();
       await this.#timeouts.remove();
-      this.#marksRuleset = undefined;
+      this.#marked = undefined;
       await this.#marks.remove();
     });
   }

@@ -5,6 +5,7 @@ import { formatIpCidr, type IpCidr, isIpv6Cidr } from '../../core/net/cidr.ts';
 import { STAND_IN_OCTET } from '../../core/net/client-stand-in.ts';
 import { formatIp, type Ip } from '../../core/net/ip.ts';
 import { baseChain, chain, renderTable } from '../nftables/nft-syntax.ts';
+import { type ElementSet, renderElementSet } from '../nftables/published-port-elements.ts';
 
 export const ROUTE_MARKS_TABLE = 'weft-routes';
 /**
@@ -30,8 +31,22 @@ export interface RouteMarks {
   readonly uplinks: readonly { readonly device: string; readonly mark: number }[];
   /** Subnets of the networks that the host's programs may reach. */
   readonly reached: readonly string[];
-  /** IPv4 VIPs of published ports, each with the subnet of its tasks. */
-  readonly taskSubnets: readonly (readonly [vip: string, subnet: string])[];
+  /** IPv4 VIPs of published ports, by the subnet of their tasks. */
+  readonly taskSubnets: ReadonlyMap<string, readonly string[]>;
+}
+
+/** Lists the named sets of the table. A change of their elements needs no new ruleset. */
+export function routeMarkSets({ taskSubnets }: RouteMarks): readonly ElementSet[] {
+  return Array.from(taskSubnets, ([subnet, vips]) => ({
+    kind: 'set',
+    name: vipSetOf(subnet),
+    type: 'ipv4_addr',
+    elements: vips,
+  }));
+}
+
+function vipSetOf(subnet: string): string {
+  return `vips-${subnet.replace('/', '-')}`;
 }
 
 /**
@@ -69,10 +84,11 @@ export function renderRouteMarks(marks: RouteMarks): string {
   const mayGetNat = 'ct direction original ct status & (confirmed | dnat) != confirmed';
   const standIn = `snat ip to ip saddr & 0.255.255.255 | ${STAND_IN_OCTET}.0.0.0`;
   const onLink = Array.from(
-    Map.groupBy(new Map(taskSubnets), ([, subnet]) => subnet),
-    ([subnet, pairs]) => `ip saddr ${subnet} ip daddr { ${pairs.map(([vip]) => vip).join(', ')} }`,
+    taskSubnets.keys(),
+    (subnet) => `ip saddr ${subnet} ip daddr @${vipSetOf(subnet)}`,
   );
   return renderTable(ROUTE_MARKS_TABLE, [
+    ...routeMarkSets(marks).map(renderElementSet),
     baseChain('prerouting', 'filter hook prerouting priority dstnat + 10', [
       `iifname "${device}" goto from-overlay`,
       ...targets.map((one) => `${isTo(one)} ct status dnat ct direction original goto to-overlay`),

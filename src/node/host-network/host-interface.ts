@@ -14,7 +14,7 @@ import {
   type RefusedClient,
 } from '../../io/nftables/published-port-table.ts';
 import { deleteLink } from '../../io/routing/links.ts';
-import { type RouteMarks, renderRouteMarks } from '../../io/routing/route-marks.ts';
+import type { RouteMarks } from '../../io/routing/route-marks.ts';
 import type { FloatingAssignment } from '../../protocol/floating-protocol.ts';
 import { nodePortsOf } from '../../protocol/ingress-ports.ts';
 import type { AssignmentSet, NetworkAssignment } from '../../protocol/session-protocol.ts';
@@ -135,7 +135,7 @@ export class HostInterface {
       scope: deps.scope,
     });
     this.#routes = new HostRoutes(deps.scope, host);
-    this.#marks = { ...host, targets, taskSubnets: [] };
+    this.#marks = { ...host, targets, taskSubnets: new Map() };
   }
 
   /** Opens `weft0` and attaches it to the data plane. Throws if it cannot be opened. */
@@ -211,7 +211,7 @@ export class HostInterface {
   }
 
   async #markRoutes(): Promise<void> {
-    await this.#table.markRoutes(renderRouteMarks({ ...this.#marks, ...this.#routes.marked }));
+    await this.#table.markRoutes({ ...this.#marks, ...this.#routes.marked });
   }
 
   /** Recreates the host interface after another program deleted, renamed or moved it. */
@@ -311,7 +311,8 @@ export class HostInterface {
       fastPath: fastPath.vtep,
     });
     this.#floating = addresses;
-    this.#marks = { ...this.#marks, taskSubnets: taskSubnetsOf({ networks, services }, taskPorts) };
+    const taskSubnets = taskSubnetsOf({ networks, services }, taskPorts, this.#marks.taskSubnets);
+    this.#marks = { ...this.#marks, taskSubnets };
     await this.#markRoutes();
     this.#refusedClients.watch(this.#table.hasRestrictions);
     await fastPath.reclaim();
@@ -361,10 +362,14 @@ export class HostInterface {
   }
 }
 
-/** Pairs the VIP of each published port with the subnet in which its tasks receive the port. */
+/**
+ * Groups the VIPs of published ports by the subnet in which their tasks receive them. A subnet of
+ * `before` stays as long as its network, so that its next port needs no new rule.
+ */
 function taskSubnetsOf(
   { networks, services }: Pick<AssignmentSet, 'networks' | 'services'>,
   taskPorts: readonly TaskPort[],
+  before: RouteMarks['taskSubnets'],
 ): RouteMarks['taskSubnets'] {
   const subnets = new Map(networks.map(({ id, subnet }) => [id, subnet]));
   const firstNetworks = new Map(services.map(({ id, names }) => [id, names?.[0]?.networkId]));
@@ -378,10 +383,15 @@ function taskSubnetsOf(
       networkId: port.mapped?.endpoint.networkId ?? firstNetworks.get(port.serviceId),
     })),
   ];
-  return vips.flatMap(({ vip, networkId = '' }) => {
+  const existing = new Set(subnets.values());
+  const kept = [...before.keys()].filter((subnet) => existing.has(subnet));
+  const grouped = new Map(kept.map((subnet): [string, string[]] => [subnet, []]));
+  for (const [vip, networkId = ''] of new Map(vips.map((one) => [one.vip, one.networkId]))) {
     const subnet = subnets.get(networkId);
-    return vip === undefined || subnet === undefined ? [] : [[vip, subnet] as const];
-  });
+    if (vip === undefined || subnet === undefined) continue;
+    grouped.set(subnet, [...(grouped.get(subnet) ?? []), vip]);
+  }
+  return grouped;
 }
 
 /** Opens or creates the host interface and adds it to the data plane. */

@@ -324,6 +324,30 @@ test('PublishedPortTable sends only changed nftables elements to the kernel', as
   t.match(warnings[1], { error: /ENOENT/ });
 });
 
+test('PublishedPortTable runs nft for the first port of a subnet, and not for further ones', async (t) => {
+  const { netns, table, run, warnings } = await newTable(t);
+  const nft = (...args: string[]) => commandsIn(netns)(['nft', ...args]);
+  const host = { ...UPLINK, subnet: parseCidr('10.255.0.0/16'), targets: TARGETS };
+  const runsFor = async (vips: Record<string, string[]>) => {
+    const before = run.count;
+    const taskSubnets = new Map(Object.entries(vips));
+    await table.markRoutes({ ...host, uplinks: [], reached: [], taskSubnets });
+    return run.count - before;
+  };
+  const listing = () => nft('list', 'set', 'inet', 'weft-routes', 'vips-10.0.1.0-24');
+  t.equal(await runsFor({ '10.0.1.0/24': ['10.255.0.5'] }), 1);
+  t.equal(await runsFor({ '10.0.1.0/24': [] }), 0);
+  t.equal(await runsFor({ '10.0.1.0/24': ['10.255.0.6'] }), 0);
+  t.match(await listing(), 'elements = { 10.255.0.6 }');
+  t.same(await table.tableDifferences(), []);
+  await nft('flush', 'set', 'inet', 'weft-routes', 'vips-10.0.1.0-24');
+  t.same(await table.tableDifferences(), ['table inet weft-routes is changed']);
+  await table.restore();
+  t.match(await listing(), 'elements = { 10.255.0.6 }', 'a repair restores the elements');
+  t.equal(await runsFor({ '10.0.1.0/24': ['10.255.0.6'], '10.0.2.0/24': ['10.255.0.7'] }), 1);
+  t.same(warnings, []);
+});
+
 test('KernelChanges reports nftables changes by other programs, but not weft’s own changes to published ports', async (t) => {
   const { table, run } = await newTable(t);
   await table.extendTimeouts();
