@@ -1,5 +1,5 @@
 import { constants } from 'node:fs';
-import { type FileHandle, mkdir, open, rename, rm } from 'node:fs/promises';
+import { type FileHandle, mkdir, open, rename, rm, writeFile } from 'node:fs/promises';
 import { dirname } from 'node:path';
 import { toFileError } from './file-error.ts';
 
@@ -34,21 +34,27 @@ export async function writeAtomically(
 ): Promise<void> {
   const { durability, isExclusive, temporary = unfinishedPath(path), prepare } = options;
   const isWhole = typeof content === 'string' || content instanceof Uint8Array;
-  // For a single write, O_SYNC saves a turn of the thread pool.
-  const syncsWrite = durability !== 'none' && isWhole && prepare === undefined;
+  // A single write with O_SYNC needs only one turn of the thread pool.
+  const isSingle = isWhole && prepare === undefined;
+  const syncsWrite = isSingle && durability !== 'none';
   const flags = O_WRONLY | O_CREAT | (isExclusive ? O_EXCL : O_TRUNC) | (syncsWrite ? O_SYNC : 0);
-  try {
-    const file = await open(temporary, flags, 0o600).catch(async () => {
+  const create = async <Result>(attempt: () => Promise<Result>): Promise<Result> =>
+    await attempt().catch(async () => {
       if (options.makesDirectory) await makeDirectory(dirname(path));
       if (isExclusive) await rm(temporary, { force: true });
-      return await open(temporary, flags, 0o600);
+      return await attempt();
     });
-    try {
-      await file.writeFile(content);
-      await prepare?.(file);
-      if (durability !== 'none' && !syncsWrite) await file.sync();
-    } finally {
-      await file.close();
+  try {
+    if (isSingle) await create(() => writeFile(temporary, content, { flag: flags, mode: 0o600 }));
+    else {
+      const file = await create(() => open(temporary, flags, 0o600));
+      try {
+        await file.writeFile(content);
+        await prepare?.(file);
+        if (durability !== 'none') await file.sync();
+      } finally {
+        await file.close();
+      }
     }
     await options.beforeRename?.();
     await rename(temporary, path);
