@@ -29,8 +29,10 @@ export async function writeJsonFile(
   path: string,
   value: unknown,
   disk: Disk = SYSTEM_DISK,
+  isCompact = false,
 ): Promise<void> {
-  await disk.replace(path, `${JSON.stringify(value, null, 2)}\n`, { durability: 'oldOrNew' });
+  const text = isCompact ? JSON.stringify(value) : JSON.stringify(value, null, 2);
+  await disk.replace(path, `${text}\n`, { durability: 'oldOrNew' });
 }
 
 export async function removeFile(path: string): Promise<void> {

@@ -18,6 +18,8 @@ export interface FileFormat<Value> {
   versionFor?(value: Value): number;
   /** Advice to show the user if the file is damaged, such as the command that replaces the file. */
   readonly advice?: string;
+  /** True to omit the indentation, which makes a large file several times slower to write. */
+  readonly isCompact?: boolean;
 }
 
 /** JSON file whose older formats are migrated on read. Only the owner can read it. */
@@ -98,6 +100,7 @@ export class VersionedFile<Value extends object> {
       this.path,
       { [VERSION_FIELD]: this.#versionFor(value), ...value },
       this.#disk,
+      this.#format.isCompact,
     );
   }
 

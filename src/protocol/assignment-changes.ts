@@ -106,6 +106,7 @@ export function applyChange(known: AssignmentSet, change: AssignmentChange): Ass
 }
 
 function withoutUnusedContents({ contents: all = [], ...rest }: AssignmentSet): AssignmentSet {
+  if (all.length === 0) return rest;
   const used = usedContents(rest.tasks, rest.services);
   const contents = all.filter(({ id }) => used.has(id));
   return contents.length === 0 ? rest : { ...rest, contents };
@@ -167,10 +168,16 @@ function differenceOf(before: Index, after: Index): Difference {
 
 type Items = readonly { readonly id: string }[];
 
+/** Index of the newest version of each merged list, which the next merge takes over. */
+const MERGED = new WeakMap<Items, Map<string, Items[number]>>();
+
 function merge(known: Items = [], changed: Items = [], removed: readonly string[] = []): Items {
   if (changed.length === 0 && removed.length === 0) return known;
-  const items = new Map(known.map((item) => [item.id, item]));
+  const items = MERGED.get(known) ?? new Map(known.map((item) => [item.id, item]));
+  MERGED.delete(known);
   for (const id of removed) items.delete(id);
   for (const item of changed) items.set(item.id, item);
-  return [...items.values()];
+  const merged = [...items.values()];
+  MERGED.set(merged, items);
+  return merged;
 }

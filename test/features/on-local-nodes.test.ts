@@ -5,6 +5,9 @@ import { OUTLIERS } from '../../src/features/balancing/node/outliers-feature.ts'
 import { DASHBOARD } from '../../src/features/dashboard/node/dashboard-feature.ts';
 import { FEATURES } from '../../src/features/feature-list.ts';
 import type { Feature } from '../../src/node/feature.ts';
+import { ZoneBuilder } from '../../src/node/dns/zone-builder.ts';
+import { applyChange } from '../../src/protocol/assignment-changes.ts';
+import type { AssignmentChange, ServiceAssignment } from '../../src/protocol/session-protocol.ts';
 import { ejectionKey } from '../../src/node/gossip/ejection-index.ts';
 import { ethernetFrame } from '../dataplane/frames.ts';
 import { JOIN, report } from '../dataplane/multicast/reports.ts';
@@ -103,4 +106,62 @@ test("the doctor reports the failed check of another node's feature", async (t) 
     findings.filter(({ code }: { code: string }) => code === 'cable'),
     [{ severity: 'fault', nodes: ['node2'], text: 'On node2, the cable is loose.' }],
   );
+});
+
+test('a change of one service reads no other service, and sends the same commands', async (t) => {
+  let reads = 0;
+  /** Counts the reads of a service's fields, except those for the file of the assignments. */
+  const counted = (service: ServiceAssignment): ServiceAssignment =>
+    new Proxy(service, {
+      get(target, field) {
+        if (field === 'toJSON') return () => target;
+        reads += 1;
+        return Reflect.get(target, field);
+      },
+    });
+  const serviceOn = (networkId: string, id: string, address: string): ServiceAssignment => ({
+    ...{ id, name: id, vips: [{ networkId, address }], names: [{ networkId, aliases: [] }] },
+    ...{ ports: [], rules: { allowFrom: 'web' } },
+  });
+  const workBeside = async (count: number) => {
+    const others = Array.from({ length: count / 10 }, (_, index) => ({
+      ...{ ...NETWORK, id: `n${index}`, name: `n${index}`, vni: 5_000 + index },
+      ...{ subnet: `240.1.${index}.0/24`, gateway: `240.1.${index}.1` },
+    }));
+    const services = others.flatMap(({ id }, index) =>
+      Array.from({ length: 10 }, (_, at) =>
+        counted(serviceOn(id, `${id}-${at}`, `240.1.${index}.${at + 2}`)),
+      ),
+    );
+    const networks = [NETWORK, ...others];
+    const leaderFeatures = ['traffic-rules'];
+    const [host] = (await localNodes(t, 1, { networks, services, leaderFeatures })) as [LocalHost];
+    const { dataPlane, view, known } = host.node;
+    const zones = new ZoneBuilder(view);
+    let assignments = known.current!;
+    const change = async (services: ServiceAssignment[], removedServices: string[] = []) => {
+      const unchanged = { networks: [], tasks: [], nodes: [] };
+      const given = { ...unchanged, services, removedServices } as unknown as AssignmentChange;
+      assignments = applyChange(assignments, given);
+      await host.assign(assignments);
+      zones.define(assignments);
+      return zones.changes().networks.length;
+    };
+    await change([serviceOn(NETWORK.id, 'first', '240.0.1.3')]);
+    await host.addTask('first.1', '240.0.1.10');
+    const sent = [t.capture(dataPlane, 'apply', dataPlane.apply), t.capture(dataPlane, 'notify', dataPlane.notify)];
+    reads = 0;
+    const web = serviceOn(NETWORK.id, 'web', '240.0.1.2');
+    const changedZones = [await change([web])];
+    await host.addTask('web.1', '240.0.1.11');
+    changedZones.push(await change([{ ...web, rules: { allowFrom: 'first' } }]));
+    changedZones.push(await change([], ['web']));
+    const commands = sent.flatMap((calls) => calls().flatMap(({ args }) => args[0]));
+    t.same(host.errors, []);
+    return { reads, changedZones, commands: commands.map(({ kind }) => kind).sort() };
+  };
+  const few = await workBeside(10);
+  t.match(few, { reads: 0, changedZones: [1, 1, 1] });
+  t.ok(few.commands.includes('setService') && few.commands.includes('removeService'));
+  t.same(await workBeside(1_000), few);
 });

@@ -59,22 +59,12 @@ const SOURCE_RANKS = { service: 0.5, hosts: 0.5, network: 129, outside: 130, any
 export class RuleBook {
   readonly services: readonly RuledService[];
   readonly networks: readonly RuledNetwork[];
-  readonly #serviceNames: ReadonlySet<string>;
-  readonly #networkNames: ReadonlySet<string>;
+  #serviceNames: ReadonlySet<string> | undefined;
+  #networkNames: ReadonlySet<string> | undefined;
 
   constructor(services: readonly RuledService[], networks: readonly RuledNetwork[]) {
     this.services = services;
     this.networks = networks;
-    this.#serviceNames = new Set(services.map(({ name }) => name));
-    this.#networkNames = new Set(networks.map(({ name }) => name));
-  }
-
-  /** True if a service has rules, or a network denies by default. */
-  get hasRules(): boolean {
-    return (
-      this.services.some(({ rules }) => rules !== undefined) ||
-      this.networks.some(({ denyByDefault }) => denyByDefault !== undefined)
-    );
   }
 
   /**
@@ -130,6 +120,8 @@ export class RuleBook {
 
   /** Checks whether the service or network that a rule names exists. Other sources always exist. */
   hasSource({ source }: TrafficRule): boolean {
+    this.#serviceNames ??= new Set(this.services.map(({ name }) => name));
+    this.#networkNames ??= new Set(this.networks.map(({ name }) => name));
     if (source.kind === 'service') return this.#serviceNames.has(source.name);
     return source.kind !== 'network' || this.#networkNames.has(source.name);
   }

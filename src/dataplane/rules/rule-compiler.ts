@@ -1,4 +1,5 @@
 import { isSameJson } from '../../core/json-values.ts';
+import { listChanges, Selection } from '../../core/list-changes.ts';
 import { parseIp } from '../../core/net/ip.ts';
 import { traitsOf } from '../../protocol/network-traits.ts';
 import {
@@ -13,19 +14,19 @@ import {
 import type { RuleNames } from './rule-names.ts';
 import type { NetworkEntry, NumberedRule, RuleChange, ServiceEntry } from './rule-table.ts';
 
-/** Entry that the packet threads have, with the inputs from which it was made. */
-interface Sent {
-  readonly service: RuledService;
-  readonly entry: ServiceEntry;
-  /** True if the entry depends on the names of other services, because the service is in a stack. */
-  readonly isRelative: boolean;
-}
+const NO_RULES: Pick<RuleBook, 'services' | 'networks'> = { services: [], networks: [] };
 
 /** Producer of the changes that bring the packet threads' tables to a {@link RuleBook}. */
 export class RuleCompiler {
   readonly #names: RuleNames;
-  /** Services that the packet threads have, by id. The map is BOUNDED by the size of the book. */
-  #sent = new Map<string, Sent>();
+  readonly #ruled = new Selection<RuledService>(({ rules }) => rules !== undefined);
+  /** Services in a stack, whose rules depend on the names of other services. */
+  readonly #relative = new Selection<RuledService>(({ rules }) => rules?.stack !== undefined);
+  readonly #denying = new Selection<RuledNetwork>((one) => one.denyByDefault !== undefined);
+  #services: readonly RuledService[] = [];
+  /** Entries that the packet threads have, by service. The map is BOUNDED by the size of the book. */
+  readonly #sent = new Map<string, ServiceEntry>();
+  #networkNames: ReadonlyMap<string, string> = new Map();
   #networks: readonly NetworkEntry[] = [];
   #assignedNetworks: readonly RuledNetwork[] = [];
 
@@ -35,28 +36,24 @@ export class RuleCompiler {
 
   /** Returns the change since the last call, or undefined if the tables need none. */
   change(book: RuleBook): RuleChange | undefined {
-    const { services, networks } = book.hasRules ? book : { services: [], networks: [] };
-    const before = this.#sent;
+    const hasRules =
+      this.#ruled.of(book.services).length + this.#denying.of(book.networks).length > 0;
+    const { services, networks } = hasRules ? book : NO_RULES;
+    const { removed, added } = listChanges(this.#services, services);
+    this.#services = services;
+    const addedIds = new Set(added.map(({ id }) => id));
+    const removedServices = removed.map(({ id }) => id).filter((id) => !addedIds.has(id));
     const hasNewNames =
       networks !== this.#assignedNetworks ||
-      services.length !== before.size ||
-      services.some(({ id }) => !before.has(id));
-    const networkNames = new Map(networks.map(({ id, name }) => [id, name]));
-    const changed: ServiceEntry[] = [];
-    this.#sent = new Map();
-    for (const service of services) {
-      const known = before.get(service.id);
-      const isCurrent = known?.service === service && !(hasNewNames && known.isRelative);
-      const entry = isCurrent ? known.entry : this.#serviceEntry(book, service, networkNames);
-      this.#sent.set(service.id, {
-        service,
-        entry,
-        isRelative: service.rules?.stack !== undefined,
-      });
-      if (!isSameJson(known?.entry, entry)) changed.push(entry);
-    }
-    const removedServices = [...before.keys()].filter((id) => !this.#sent.has(id));
+      removedServices.length > 0 ||
+      added.some(({ id }) => !this.#sent.has(id));
+    for (const id of removedServices) this.#sent.delete(id);
     const networksPart = this.#changeNetworks(networks);
+    const relative = hasNewNames ? this.#relative.of(services) : [];
+    const changed = [...new Set([...added, ...relative])]
+      .map((service) => this.#serviceEntry(book, service))
+      .filter((entry) => !isSameJson(this.#sent.get(entry.id), entry));
+    for (const entry of changed) this.#sent.set(entry.id, entry);
     if (changed.length + removedServices.length === 0 && networksPart.networks === undefined) {
       return undefined;
     }
@@ -68,15 +65,12 @@ export class RuleCompiler {
     if (assigned === this.#assignedNetworks) return {};
     const before = this.#networks;
     this.#assignedNetworks = assigned;
+    this.#networkNames = new Map(assigned.map(({ id, name }) => [id, name]));
     this.#networks = assigned.map((network) => this.#networkEntry(network));
     return isSameJson(before, this.#networks) ? {} : { networks: this.#networks };
   }
 
-  #serviceEntry(
-    book: RuleBook,
-    service: RuledService,
-    networkNames: ReadonlyMap<string, string>,
-  ): ServiceEntry {
+  #serviceEntry(book: RuleBook, service: RuledService): ServiceEntry {
     const { id, name, names = [], vips = [], ingressVip, ingressVip6, http } = service;
     const published = [ingressVip ?? [], ingressVip6 ?? [], http?.vip ?? []].flat();
     const internal = vips.flatMap(({ address, address6 }) => [address, address6 ?? []].flat());
@@ -85,7 +79,7 @@ export class RuleCompiler {
     return {
       id,
       name,
-      networks: names.flatMap(({ networkId }) => networkNames.get(networkId) ?? []),
+      networks: names.flatMap(({ networkId }) => this.#networkNames.get(networkId) ?? []),
       vips: [...internal, ...published].map(parseIp),
       ...(served && { publishedVni: served.vni }),
       enforced: numbered(book.rulesOf(service, 'enforced')),
@@ -114,9 +108,8 @@ export class RuleCompiler {
   }
 
   #numbers(): Set<number> {
-    const entries = [...this.#sent.values()].map(({ entry }) => entry);
-    const rules = [...entries, ...this.#networks].flatMap(({ enforced = [], trial = [] }) =>
-      [enforced, trial].flat(),
+    const rules = [...this.#sent.values(), ...this.#networks].flatMap(
+      ({ enforced = [], trial = [] }) => [enforced, trial].flat(),
     );
     return new Set(rules.map(({ number }) => number));
   }

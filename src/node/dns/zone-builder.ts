@@ -1,4 +1,5 @@
 import { isSameJson } from '../../core/json-values.ts';
+import { listChanges } from '../../core/list-changes.ts';
 import { formatIpv4, parseCidr } from '../../core/net/address.ts';
 import { parseIpv6Cidr } from '../../core/net/cidr.ts';
 import { type Ip, parseIp } from '../../core/net/ip.ts';
@@ -33,7 +34,7 @@ interface NetworkFrame {
   /** True for the ingress network, on which nothing has a DNS name. */
   readonly isNameless: boolean;
   /** Services on the network, keyed by id. */
-  readonly services: ReadonlyMap<string, ServiceFrame>;
+  readonly services: Map<string, ServiceFrame>;
 }
 
 /** Zone as last passed to the DNS server, with its records by service id. */
@@ -51,6 +52,7 @@ interface EmittedZone {
  */
 export class ZoneBuilder {
   readonly #view: EndpointIndex;
+  #sources: ZoneSources = { networks: [], services: [] };
   #frames: ReadonlyMap<string, NetworkFrame> = new Map();
   /** DNS zones as last passed to the DNS server, keyed by network id. */
   readonly #emitted = new Map<string, EmittedZone>();
@@ -72,7 +74,32 @@ export class ZoneBuilder {
   }
 
   /** Throws a `RangeError` for an invalid address or subnet, and then changes nothing. */
-  define(sources: ZoneSources): void {
+  define({ networks, services }: ZoneSources): void {
+    if (networks === this.#sources.networks) this.#defineServices(services);
+    else this.#defineAll({ networks, services });
+    this.#sources = { networks, services };
+  }
+
+  #defineServices(services: ZoneSources['services']): void {
+    const { removed, added } = listChanges(this.#sources.services, services);
+    const placed = placeServices(added);
+    for (const service of removed) {
+      for (const networkId of networkIdsOf(service)) {
+        if (this.#frames.get(networkId)?.services.delete(service.id))
+          this.#touch(networkId, service.id);
+      }
+    }
+    for (const [networkId, there] of placed) {
+      const frame = this.#frames.get(networkId);
+      if (frame === undefined || frame.isNameless) continue;
+      for (const [id, service] of there) {
+        frame.services.set(id, service);
+        this.#touch(networkId, id);
+      }
+    }
+  }
+
+  #defineAll(sources: ZoneSources): void {
     const before = this.#frames;
     const after = framesOf(sources);
     this.#frames = after;
@@ -211,20 +238,29 @@ function zoneNodes(view: EndpointIndex): ZoneNode[] {
 }
 
 function framesOf({ networks, services }: ZoneSources): Map<string, NetworkFrame> {
+  const placed = placeServices(services);
+  return new Map(networks.map((network) => [network.id, networkFrame(network, placed)]));
+}
+
+function networkIdsOf({ vips, names = [] }: ServiceAssignment): string[] {
+  return [...vips, ...names].map(({ networkId }) => networkId);
+}
+
+/** Returns the frames of `services`, by network and service. */
+function placeServices(services: ZoneSources['services']): Map<string, Map<string, ServiceFrame>> {
   const placed = new Map<string, Map<string, ServiceFrame>>();
   for (const service of services) {
-    const networkIds = [...service.vips, ...(service.names ?? [])].map((one) => one.networkId);
-    for (const id of networkIds) {
+    for (const id of networkIdsOf(service)) {
       const there = placed.get(id) ?? new Map<string, ServiceFrame>();
       placed.set(id, there.set(service.id, serviceFrame(service, id)));
     }
   }
-  return new Map(networks.map((network) => [network.id, networkFrame(network, placed)]));
+  return placed;
 }
 
 function networkFrame(
   network: NetworkAssignment,
-  placed: ReadonlyMap<string, ReadonlyMap<string, ServiceFrame>>,
+  placed: ReadonlyMap<string, Map<string, ServiceFrame>>,
 ): NetworkFrame {
   const { id, name, subnet, subnet6, internal } = network;
   const ipv6 = subnet6 === undefined ? {} : { subnet6: parseIpv6Cidr(subnet6) };

@@ -29,7 +29,8 @@ export class AssignmentFile extends VersionedFile<AssignmentSet> {
   constructor(path: string, pending?: PendingWrites, disk?: Disk) {
     const versionFor = (value: AssignmentSet): number => (encryptsEveryNetwork(value) ? 2 : 1);
     const migrations = [(value: unknown) => value];
-    super(path, { schema: assignmentsSchema, migrations, versionFor }, pending, disk);
+    const format = { schema: assignmentsSchema, migrations, versionFor, isCompact: true };
+    super(path, format, pending, disk);
   }
 }
 

@@ -41,8 +41,6 @@ export class DesiredTables {
   readonly #reader = new DefinitionReader();
   #definitions: TableDefinitions = NO_DEFINITIONS;
   #nodes: NodeTraits = NO_TRAITS;
-  /** Lookup keys of each service's VIPs (see {@link VipDefinition.key}), by service id. */
-  #vipsOf: ReadonlyMap<string, readonly string[]> = new Map();
   #networksChanged = false;
   readonly #changedVnis = new Set<number>();
   readonly #changedVips = new Set<string>();
@@ -64,16 +62,13 @@ export class DesiredTables {
     const before = this.#definitions;
     const after = this.#reader.read(sources);
     this.#definitions = after;
-    this.#vipsOf = keysByService(after.vips.values());
     if (after.networks !== before.networks) this.#compareNetworks(before.networks, after.networks);
-    for (const key of before.vips.keys()) if (!after.vips.has(key)) this.#changedVips.add(key);
+    for (const key of after.changedVips) this.#changedVips.add(key);
     const nodes = this.#nodes;
     this.#nodes = readNodeTraits(this.#view.self, sources.nodes ?? [], nodes, sources.sameSite);
-    for (const vip of after.vips.values()) {
-      const hasOtherNodes = vip.balancing !== undefined && this.#nodes !== nodes;
-      if (hasOtherNodes || !isSameVip(before.vips.get(vip.key), vip))
-        this.#changedVips.add(vip.key);
-    }
+    if (this.#nodes === nodes) return;
+    for (const vip of after.vips.values())
+      if (vip.balancing !== undefined) this.#changedVips.add(vip.key);
   }
 
   /** Returns the commands since the last call. A network is added first and removed last. */
@@ -103,7 +98,7 @@ export class DesiredTables {
   }
 
   #addVipsOf(serviceId: string): void {
-    for (const key of this.#vipsOf.get(serviceId) ?? []) this.#changedVips.add(key);
+    for (const { key } of this.#reader.vipsOf(serviceId)) this.#changedVips.add(key);
   }
 
   #changeNetworks(changes: Changes): void {
@@ -243,21 +238,6 @@ class Changes {
   commands(): DataPlaneCommand[] {
     return [...this.#removals.reverse(), ...this.#additions];
   }
-}
-
-function keysByService(vips: Iterable<VipDefinition>): Map<string, readonly string[]> {
-  const groups = Map.groupBy(vips, ({ serviceId }) => serviceId);
-  return new Map([...groups].map(([id, group]) => [id, group.map(({ key }) => key)]));
-}
-
-function isSameVip(a: VipDefinition | undefined, b: VipDefinition): boolean {
-  return (
-    a?.serviceId === b.serviceId &&
-    a.gateway === b.gateway &&
-    a.networkId === b.networkId &&
-    a.taskId === b.taskId &&
-    a.balancing === b.balancing
-  );
 }
 
 function isSameEndpoint(a: SetEndpoint, b: SetEndpoint): boolean {

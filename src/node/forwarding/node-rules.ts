@@ -1,3 +1,4 @@
+import { listChanges } from '../../core/list-changes.ts';
 import type { DataPlaneCommand } from '../../dataplane/commands.ts';
 import { RuleBook, type RuleMode } from '../../dataplane/rules/rule-book.ts';
 import { RuleCompiler } from '../../dataplane/rules/rule-compiler.ts';
@@ -77,8 +78,9 @@ export class NodeRules {
       this.#view.ofService(id)[Symbol.iterator]().next().done !== true;
     const isSame = services === this.#assigned && networks === this.#book.networks;
     if (isSame && this.#removed.every(hasEndpoints)) return [];
-    const ids = new Set(services.map(({ id }) => id));
-    this.#removed = [...this.#removed, ...this.#assigned]
+    const { removed, added } = listChanges(this.#assigned, services);
+    const ids = new Set(added.map(({ id }) => id));
+    this.#removed = [...this.#removed, ...removed]
       .filter((service) => !ids.has(service.id) && hasEndpoints(service))
       // Another service may get the VIPs.
       .map(({ ingressVip: _v4, ingressVip6: _v6, http: _http, ...service }) => ({

@@ -1,3 +1,4 @@
+import { listChanges, Selection } from '../../core/list-changes.ts';
 import { parseCidr, parseIpv4 } from '../../core/net/address.ts';
 import { parseIpv6Cidr } from '../../core/net/cidr.ts';
 import { formatIp, type Ip, parseIp, parseIpv6 } from '../../core/net/ip.ts';
@@ -53,9 +54,15 @@ export interface TableDefinitions {
   readonly networks: ReadonlyMap<string, SetNetwork>;
   /** VIPs, keyed by {@link VipDefinition.key}. */
   readonly vips: ReadonlyMap<string, VipDefinition>;
+  /** Keys of the VIPs that differ from the previous definitions. */
+  readonly changedVips: readonly string[];
 }
 
-export const NO_DEFINITIONS: TableDefinitions = { networks: new Map(), vips: new Map() };
+export const NO_DEFINITIONS: TableDefinitions = {
+  networks: new Map(),
+  vips: new Map(),
+  changedVips: [],
+};
 
 /** Assigned networks, with the commands and VIPs derived from them. */
 interface ReadNetworks {
@@ -64,39 +71,75 @@ interface ReadNetworks {
   readonly proxyId: string | undefined;
   readonly byId: ReadonlyMap<string, NetworkAssignment>;
   readonly commands: ReadonlyMap<string, SetNetwork>;
-  /** Cache of each service's parsed VIPs, valid while the assigned networks stay the same. */
-  readonly vips: WeakMap<ServiceAssignment, readonly VipDefinition[]>;
 }
 
-/** Parser of assignments into table entries. Unchanged inputs yield the same objects. */
+/** Parser of assignments into table entries. While the networks stay, it reads only new services. */
 export class DefinitionReader {
+  readonly #proxies = new Selection<ServiceAssignment>(({ httpProxy }) => httpProxy !== undefined);
   #networks: ReadNetworks = readNetworks([]);
+  #services: readonly ServiceAssignment[] = [];
+  /** Like `#ofService`, BOUNDED by the services and the local tasks' ports. */
+  readonly #vips = new Map<string, VipDefinition>();
+  readonly #ofService = new Map<string, readonly VipDefinition[]>();
+  #ofPorts: readonly VipDefinition[] = [];
 
-  /** @throws {RangeError} if an address or VNI is invalid */
+  /**
+   * Returns the definitions, which are valid until the next call.
+   *
+   * @throws {RangeError} if an address or VNI is invalid; nothing has then changed
+   */
   read({ networks, services, taskPorts }: TableSources): TableDefinitions {
-    const proxyId = services.find(({ httpProxy }) => httpProxy !== undefined)?.id;
+    const proxyId = this.#proxies.of(services)[0]?.id;
     const isKnown = networks === this.#networks.assigned && proxyId === this.#networks.proxyId;
-    if (!isKnown) this.#networks = readNetworks(networks, proxyId);
-    const vips = new Map<string, VipDefinition>();
-    for (const service of services) {
-      for (const vip of this.#vipsOf(service)) vips.set(vip.key, vip);
-    }
-    for (const port of taskPorts) {
-      for (const vip of taskPortVips(port, networks)) vips.set(vip.key, vip);
-    }
-    return { networks: this.#networks.commands, vips };
+    const read = isKnown ? this.#networks : readNetworks(networks, proxyId);
+    const { removed, added } = isKnown
+      ? listChanges(this.#services, services)
+      : { removed: this.#services, added: services };
+    const parsed = new Map(added.map((service) => [service.id, serviceVips(service, read)]));
+    const ofPorts = taskPorts.flatMap((port) => taskPortVips(port, networks));
+    const old = [...removed.flatMap(({ id }) => this.#ofService.get(id) ?? []), ...this.#ofPorts];
+    for (const { id } of removed) this.#ofService.delete(id);
+    for (const [id, vips] of parsed) this.#ofService.set(id, vips);
+    this.#networks = read;
+    this.#services = services;
+    this.#ofPorts = ofPorts;
+    const changedVips = this.#replace(old, [...parsed.values(), ofPorts].flat());
+    return { networks: read.commands, vips: this.#vips, changedVips };
   }
 
-  #vipsOf(service: ServiceAssignment): readonly VipDefinition[] {
-    const { assigned, byId, vips } = this.#networks;
-    const read = vips.get(service) ?? [
-      ...internalVips(service, byId),
-      ...ingressVips(service, assigned),
-      ...httpVips(service, assigned),
-    ];
-    vips.set(service, read);
-    return read;
+  /** Lists the VIPs of a service and of its local tasks' ports. */
+  vipsOf(serviceId: string): readonly VipDefinition[] {
+    const ofPorts = this.#ofPorts.filter((vip) => vip.serviceId === serviceId);
+    return [...(this.#ofService.get(serviceId) ?? []), ...ofPorts];
   }
+
+  /** Returns the keys whose definitions differ afterwards. */
+  #replace(old: readonly VipDefinition[], current: readonly VipDefinition[]): string[] {
+    const vips = this.#vips;
+    const before = new Map([...old, ...current].map(({ key }) => [key, vips.get(key)]));
+    for (const vip of old) if (vips.get(vip.key) === vip) vips.delete(vip.key);
+    for (const vip of current) vips.set(vip.key, vip);
+    return [...before.keys()].filter((key) => !isSameVip(before.get(key), vips.get(key)));
+  }
+}
+
+function isSameVip(a: VipDefinition | undefined, b: VipDefinition | undefined): boolean {
+  if (a === undefined || b === undefined) return a === b;
+  return (
+    a.serviceId === b.serviceId &&
+    a.gateway === b.gateway &&
+    a.networkId === b.networkId &&
+    a.taskId === b.taskId &&
+    a.balancing === b.balancing
+  );
+}
+
+function serviceVips(service: ServiceAssignment, networks: ReadNetworks): VipDefinition[] {
+  return [
+    ...internalVips(service, networks.byId),
+    ...ingressVips(service, networks.assigned),
+    ...httpVips(service, networks.assigned),
+  ];
 }
 
 function readNetworks(assigned: readonly NetworkAssignment[], proxyId?: string): ReadNetworks {
@@ -105,7 +148,6 @@ function readNetworks(assigned: readonly NetworkAssignment[], proxyId?: string):
     proxyId,
     byId: new Map(assigned.map((network) => [network.id, network])),
     commands: new Map(assigned.map((network) => [network.id, setNetwork(network, proxyId)])),
-    vips: new WeakMap(),
   };
 }
 

@@ -1,14 +1,16 @@
 import { isDeepStrictEqual } from 'node:util';
 import type { Public } from '../../core/capabilities.ts';
 import { operationFailed } from '../../core/coded-error.ts';
+import { listChanges, Selection } from '../../core/list-changes.ts';
 import type { Loop } from '../../core/scope.ts';
 import type { hostResolverAddresses } from '../../io/host-resolvers.ts';
 import type { PortRefusals } from '../../io/nftables/published-port-table.ts';
-import { nodePortsOf } from '../../protocol/ingress-ports.ts';
+import { ingressPortsOf, nodePortsOf } from '../../protocol/ingress-ports.ts';
 import type {
   AssignmentSet,
   NetworkAssignment,
   PortAssignment,
+  ServiceAssignment,
   TaskAssignment,
 } from '../../protocol/session-protocol.ts';
 import type { SocketTables } from '../common/socket-tables.ts';
@@ -57,6 +59,20 @@ export interface PortPublisherDeps extends InterfaceDeps {
 
 type IngressPlace = Pick<HostInterfaceOptions, 'address' | 'subnet' | 'ipv6'>;
 
+/** Addresses that the host needs outside the overlay, with their sources. */
+interface Needs {
+  readonly assignments: AssignmentSet;
+  readonly resolvers: readonly string[];
+  readonly addresses: readonly NeededAddress[];
+}
+
+/** Everything from which the host's rules follow. */
+interface Publication extends Pick<AssignmentSet, 'networks' | 'services'> {
+  readonly ofTasks: readonly TaskPort[];
+  readonly floating: AssignmentSet['addresses'];
+  readonly needed: readonly NeededAddress[];
+}
+
 export type PortPublisherOptions = Omit<HostInterfaceOptions, keyof IngressPlace>;
 
 /** Interval between attempts to publish ports after a port conflict or a failed update. */
@@ -84,6 +100,13 @@ export class PortPublisher implements HostPorts {
   /** Last attempt to open the host interface. Never rejects. */
   #opened: Promise<void> = Promise.resolve();
   readonly #retries: Loop;
+  readonly #withPorts = new Selection<ServiceAssignment>(
+    (service) => service.ingressVip !== undefined || ingressPortsOf(service).length > 0,
+  );
+  /** Undefined if the host's resolvers may have changed. */
+  #needs: Needs | undefined;
+  /** Latest attempt to publish on the current host interface. */
+  #attempt: { readonly publication: Publication; isDone: boolean } | undefined;
   #hasFailed = false;
   #wasUp = false;
   /** Each function ends one of the reconciler's checks. */
@@ -157,7 +180,9 @@ export class PortPublisher implements HostPorts {
   /** Opens the host interface first, once this node has an ingress address. */
   async publish(assignments: AssignmentSet): Promise<void> {
     await this.open(assignments);
-    await this.#tryBringUp(assignments);
+    const { publication, isDone = false } = this.#attempt ?? {};
+    const isCurrent = isDone && isDeepStrictEqual(publication, this.#publicationOf(assignments));
+    if (!isCurrent || this.#needsRetry) await this.#tryBringUp(assignments);
   }
 
   /** Frees the fast path port if it is published. A start does so before gossip announces the port. */
@@ -196,6 +221,7 @@ export class PortPublisher implements HostPorts {
   /** Adapts weft's routes to the host's own addresses, routes, rules and resolvers. */
   async #followHost(): Promise<void> {
     const { known, inTurn, scope, hostChanged } = this.#deps;
+    this.#needs = undefined;
     const isOutdated = await this.#hostInterface?.isOutdated(known.networks, this.#needed());
     if (isOutdated === true && !scope.isClosed) inTurn(STEP_NAME, () => this.#tryBringUp(known));
     await hostChanged();
@@ -203,7 +229,12 @@ export class PortPublisher implements HostPorts {
 
   #needed(): readonly NeededAddress[] {
     const { current } = this.#deps.known;
-    return current === undefined ? [] : neededAddresses(current, this.#deps.host.resolvers());
+    if (current === undefined) return [];
+    const kept = this.#needs && hasSameNeeds(this.#needs, current) ? this.#needs : undefined;
+    const resolvers = kept?.resolvers ?? this.#deps.host.resolvers();
+    const addresses = kept?.addresses ?? neededAddresses(current, resolvers);
+    this.#needs = { assignments: current, resolvers, addresses };
+    return addresses;
   }
 
   /** Stops repairing the host's network state, and waits for any repair in progress. */
@@ -238,6 +269,7 @@ export class PortPublisher implements HostPorts {
         ...place,
       });
       this.#place = place;
+      this.#attempt = undefined;
     } catch (error) {
       this.#deps.scope.failed(STEP_NAME, error);
     }
@@ -313,11 +345,31 @@ export class PortPublisher implements HostPorts {
     this.#planRetry();
   }
 
-  async #publish(assignments: Pick<AssignmentSet, 'networks' | 'services'>): Promise<void> {
+  #publicationOf({
+    networks,
+    services,
+  }: Pick<AssignmentSet, 'networks' | 'services'>): Publication {
     const { known } = this.#deps;
     const ofTasks = withAssignedRestrictions(this.#taskPorts.all, (id) => known.task(id));
+    const withPorts = this.#withPorts.of(services);
+    const ids = new Set(ofTasks.map(({ serviceId }) => serviceId));
+    const owners = ids.size === 0 ? [] : services.filter(({ id }) => ids.has(id));
+    return {
+      networks,
+      services: owners.length === 0 ? withPorts : [...new Set([...withPorts, ...owners])],
+      ofTasks,
+      floating: known.current?.addresses,
+      needed: this.#needed(),
+    };
+  }
+
+  async #publish(assignments: Pick<AssignmentSet, 'networks' | 'services'>): Promise<void> {
+    const publication = this.#publicationOf(assignments);
+    const attempt = { publication, isDone: false };
+    this.#attempt = attempt;
     try {
-      await this.#hostInterface?.publish(assignments, ofTasks, known.current?.addresses);
+      await this.#hostInterface?.publish(publication, publication.ofTasks, publication.floating);
+      attempt.isDone = true;
     } finally {
       this.#planRetry();
     }
@@ -332,6 +384,15 @@ export class PortPublisher implements HostPorts {
     }
     await this.#publish(this.#deps.known);
   }
+}
+
+/** Checks whether {@link neededAddresses} would return the same addresses for `next`. */
+function hasSameNeeds({ assignments, resolvers }: Needs, next: AssignmentSet): boolean {
+  if (assignments.nodes !== next.nodes || assignments.networks !== next.networks) return false;
+  if (assignments.managers.join() !== next.managers.join()) return false;
+  const { removed, added } = listChanges(assignments.services, next.services);
+  const vips = [...removed, ...added].flatMap((service) => service.vips);
+  return !vips.some(({ address }) => resolvers.includes(address));
 }
 
 function ipv6Ingress(

@@ -12,6 +12,8 @@ type Assignments = Pick<AssignmentSet, 'rulesRevision' | 'services' | 'tasks'>;
 /** Published ports, by their place, numbers and protocol. */
 type Ports = ReadonlyMap<string, PortAssignment>;
 
+const NO_PORTS: Ports = new Map();
+
 export interface AppliedRevisionDeps {
   readonly file: Pick<AssignmentCache, 'problem' | 'current'>;
   readonly ports: { readonly hasFailed: boolean };
@@ -27,12 +29,12 @@ export interface AppliedRevisionDeps {
 export class AppliedRevision {
   readonly #deps: AppliedRevisionDeps;
   /** Assignments whose steps were all tried. Undefined while the node applies newer ones. */
-  #tried: { readonly revision: number; readonly ports: Ports } | undefined;
+  #tried: Assignments | undefined;
   /** Result of those steps, without the features. */
   #result: RevisionReport = { revision: 0 };
   #featuresRevision = 0;
-  /** Ports of the last successful update of nftables, which may be an earlier agent's. */
-  #published: Ports | undefined;
+  /** Assignments of the last successful update of nftables, which may be an earlier agent's. */
+  #published: Assignments | undefined;
 
   constructor(deps: AppliedRevisionDeps) {
     this.#deps = deps;
@@ -41,10 +43,10 @@ export class AppliedRevision {
   /** Runs the `steps` that save and apply assignments. Does not wait for the features. */
   async apply(assignments: Assignments, steps: () => Promise<void>): Promise<void> {
     const revision = assignments.rulesRevision ?? 0;
-    this.#published ??= portsOf(this.#deps.file.current ?? assignments);
+    this.#published ??= this.#deps.file.current ?? assignments;
     this.#tried = undefined;
     await steps();
-    this.#tried = { revision, ports: portsOf(assignments) };
+    this.#tried = assignments;
     this.#assess(); // The next assignments may begin before the report is sent.
     void this.#deps.features.applied().then(() => {
       if (revision === this.#featuresRevision) return;
@@ -66,17 +68,20 @@ export class AppliedRevision {
 
   #assess(): void {
     if (this.#tried === undefined || this.#published === undefined) return;
-    const { revision, ports } = this.#tried;
+    const revision = this.#tried.rulesRevision ?? 0;
     const { problem } = this.#deps.file;
     const { hasFailed } = this.#deps.ports;
-    if (!hasFailed) this.#published = ports;
+    if (!hasFailed) this.#published = this.#tried;
+    const [published = NO_PORTS, ports = NO_PORTS] = hasFailed
+      ? [this.#published, this.#tried].map(portsOf)
+      : [];
     const failed = { revision: this.#result.revision, failedRevision: revision };
     if (problem !== undefined) {
       this.#result = { ...failed, fault: `it cannot save them. ${problem}` };
-    } else if (hasFailed && ports.size + this.#published.size > 0) {
+    } else if (ports.size + published.size > 0) {
       const fault = 'it cannot update its published ports; see its log';
       // A port that stays shut exposes nothing, and must not hold back the rules.
-      this.#result = { ...failed, fault, ...(opensOnly(this.#published, ports) && { revision }) };
+      this.#result = { ...failed, fault, ...(opensOnly(published, ports) && { revision }) };
     } else this.#result = { revision };
   }
 }

@@ -1,4 +1,5 @@
 import type { Public } from '../../core/capabilities.ts';
+import { Selection } from '../../core/list-changes.ts';
 import { parseIpv4 } from '../../core/net/address.ts';
 import type { Scope } from '../../core/scope.ts';
 import type { Disk } from '../../io/disk.ts';
@@ -6,6 +7,7 @@ import { usedContents } from '../../protocol/assignment-changes.ts';
 import type { ExpectedEndpoint } from '../../protocol/leased-address.ts';
 import type {
   ContentAssignment,
+  ServiceAssignment,
   TaskAssignment,
   TaskStatusReport,
 } from '../../protocol/session-protocol.ts';
@@ -60,6 +62,9 @@ export class NodeTasks {
   readonly executor: TaskExecutor;
   readonly store: TaskStore;
   readonly #deps: NodeTasksDeps;
+  readonly #httpServices = new Selection<ServiceAssignment>(
+    ({ http, httpProxy }) => (http ?? httpProxy) !== undefined,
+  );
   readonly #contents: Public<SecretStore>;
   readonly #flows: TaskFlows;
   readonly #attachments: Attachments;
@@ -159,7 +164,8 @@ export class NodeTasks {
     tasks: readonly TaskAssignment[],
     contents: readonly ContentAssignment[],
   ): Promise<void> {
-    await this.#contents.take(contents, usedContents(tasks, this.#deps.known.services));
+    const ofProxy = this.#httpServices.of(this.#deps.known.services);
+    await this.#contents.take(contents, usedContents(tasks, ofProxy));
     this.executor.assign(tasks);
   }
 

@@ -1,4 +1,5 @@
 import type { RoundTripOf } from '../../../core/distance.ts';
+import { listChanges } from '../../../core/list-changes.ts';
 import { AddressMap } from '../../../core/net/address-map.ts';
 import { parseIp } from '../../../core/net/ip.ts';
 import type { Loop, Scope } from '../../../core/scope.ts';
@@ -102,18 +103,12 @@ export class Outliers implements BackendResults {
   servicesChanged(): void {
     const { known, view, roundTripOf } = this.#deps;
     if (known.services === this.#services) return;
-    const unchanged = new Set(this.#services);
+    const { removed, added } = listChanges(this.#services, known.services);
     this.#services = known.services;
     this.#byVip = undefined;
-    const ids = new Set(this.#services.map(({ id }) => id));
-    for (const id of this.#watches.keys()) {
-      if (ids.has(id)) continue;
-      this.#watches.delete(id);
-      this.#touch(id);
-    }
-    for (const service of this.#services) {
-      if (unchanged.has(service)) continue;
-      const { id } = service;
+    const ids = new Set(added.map(({ id }) => id));
+    for (const { id } of removed) if (!ids.has(id) && this.#watches.delete(id)) this.#touch(id);
+    for (const id of ids) {
       if (!this.#watches.has(id)) this.#watches.set(id, new ServiceWatch(view, id, roundTripOf));
       this.#touch(id);
     }

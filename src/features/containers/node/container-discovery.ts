@@ -1,4 +1,5 @@
 import { operationFailed } from '../../../core/coded-error.ts';
+import { Selection } from '../../../core/list-changes.ts';
 import { parseIpv4 } from '../../../core/net/address.ts';
 import { parseIp, parseIpv6 } from '../../../core/net/ip.ts';
 import { portRanges } from '../../../core/net/port-ranges.ts';
@@ -21,6 +22,7 @@ import type {
   DiscoveredContainer,
   LabelRefusal,
   NetworkAssignment,
+  ServiceAssignment,
 } from '../../../protocol/session-protocol.ts';
 import { standbyNames } from '../../../runtime/docker/swarm-tasks.ts';
 import { DiscoveredContainers } from '../driver/discovered-containers.ts';
@@ -49,6 +51,7 @@ export class ContainerDiscovery {
   readonly #networks: ContainerNetworks;
   readonly #file: SavedValue<readonly DiscoveredRecord[]>;
   readonly #containers: DiscoveredContainers;
+  readonly #migrating = new Selection<ServiceAssignment>((one) => one.migration !== undefined);
   readonly #endpoints: DiscoveredEndpoints;
   #records: readonly DiscoveredRecord[] = [];
   #unwatch = async (): Promise<void> => {};
@@ -119,7 +122,8 @@ export class ContainerDiscovery {
 
   /** Reconciles after a change of the assignments or of Docker's networks. */
   changed(): void {
-    this.#networks.resolvers.setSwarmNames(standbyNames(this.#node.known.services));
+    const migrating = this.#migrating.of(this.#node.known.services);
+    this.#networks.resolvers.setSwarmNames(standbyNames(migrating));
     this.#endpoints.changed();
   }
 

@@ -1,10 +1,11 @@
 import { invariant } from '../../../core/invariant.ts';
 import { isSameJson } from '../../../core/json-values.ts';
+import { Selection } from '../../../core/list-changes.ts';
 import type { Scope } from '../../../core/scope.ts';
 import type { EngineInfo } from '../../../io/docker/engine-objects.ts';
 import type { HostEngine } from '../../../node/common/shared-deps.ts';
 import type { Node } from '../../../node/node.ts';
-import type { NodeDescription } from '../../../protocol/session-protocol.ts';
+import type { NodeDescription, ServiceAssignment } from '../../../protocol/session-protocol.ts';
 import type { DockerRuntime } from '../../../runtime/docker/docker-runtime.ts';
 import { VolumeJournal } from '../../../runtime/docker/volume-journal.ts';
 import type { Translator } from './container-api.ts';
@@ -41,7 +42,8 @@ export class DockerIntegration {
       this.disk.locate(this.#facts.info?.dataDirectory);
       await Promise.all([this.#toolSocket.prepare(), node.publishedPorts.passEngine()]);
     };
-    const services = () => node.known.services;
+    const withDevices = new Selection<ServiceAssignment>(({ devices }) => devices !== undefined);
+    const services = () => withDevices.of(node.known.services);
     this.#node = node;
     this.#engine = engine;
     this.#scope = scope;

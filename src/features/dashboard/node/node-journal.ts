@@ -1,4 +1,5 @@
 import type { Clock } from '../../../core/capabilities.ts';
+import { listChanges } from '../../../core/list-changes.ts';
 import { describeFault } from '../../../core/phrases.ts';
 import type { MemberChange } from '../../../gossip/effects.ts';
 import type { MemberView } from '../../../gossip/member.ts';
@@ -60,9 +61,10 @@ export class NodeJournal {
 
   /** @param before - Undefined for the node's first assignments, whose services are not new. */
   servicesChanged(before: readonly Named[] | undefined, after: readonly Named[]): void {
-    if (before === undefined || before === after) return;
-    const gone = new Map(before.map(({ id, name }) => [id, name]));
-    const created = after.filter(({ id }) => !gone.delete(id));
+    if (before === undefined) return;
+    const { removed, added } = listChanges(before, after);
+    const gone = new Map(removed.map(({ id, name }) => [id, name]));
+    const created = added.filter(({ id }) => !gone.delete(id));
     for (const name of gone.values()) this.#add(serviceChange(name, 'removed'));
     for (const { name } of created) this.#add(serviceChange(name, 'created'));
   }

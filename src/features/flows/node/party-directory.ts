@@ -1,3 +1,4 @@
+import { listChanges } from '../../../core/list-changes.ts';
 import type { Ipv4 } from '../../../core/net/address.ts';
 import { AddressMap } from '../../../core/net/address-map.ts';
 import type { AddressWords } from '../../../core/net/address-words.ts';
@@ -199,8 +200,12 @@ export class PartyDirectory {
     if (assigned?.networks !== before?.networks) this.#isFixedOutdated = true;
     if (assigned === undefined || assigned.services === before?.services) return;
     this.#isFixedOutdated = true;
-    for (const side of this.#services.values()) side.isRemoved = true;
-    for (const { id, name } of assigned.services) {
+    const { removed, added } = listChanges(before?.services ?? [], assigned.services);
+    for (const { id } of removed) {
+      const side = this.#services.get(id);
+      if (side !== undefined) side.isRemoved = true;
+    }
+    for (const { id, name } of added) {
       const side = this.#services.get(id) ?? { kind: 'task', name, serviceId: id, isRemoved: true };
       side.isRemoved = false;
       this.#services.set(id, side);

@@ -1,3 +1,4 @@
+import { Selection } from '../../../core/list-changes.ts';
 import type { Loop, Scope } from '../../../core/scope.ts';
 import { KeptDescriptors } from '../../../io/linux/netns-descriptors.ts';
 import type { Node } from '../../../node/node.ts';
@@ -35,6 +36,7 @@ export class LocalProxies {
   readonly #loop: Loop;
   /** Proxies by task ID. BOUNDED by the tasks of this node. */
   readonly #proxies = new Map<string, Proxy>();
+  readonly #services = new Selection<ServiceAssignment>(({ httpProxy }) => httpProxy !== undefined);
   #service: ServiceAssignment | undefined;
   #thumbprint: string | undefined;
   #absentSinceMs: number | undefined;
@@ -84,7 +86,7 @@ export class LocalProxies {
   }
 
   define(services: readonly ServiceAssignment[]): void {
-    this.#service = services.find(({ httpProxy }) => httpProxy !== undefined);
+    this.#service = this.#services.of(services)[0];
   }
 
   /** Brings the proxies up to date. Costs nothing in a cluster without a proxy. */

@@ -1,3 +1,4 @@
+import { Selection } from '../../../core/list-changes.ts';
 import { isInRanges } from '../../../core/net/port-ranges.ts';
 import { abortable } from '../../../core/promises.ts';
 import type { Loop, Scope } from '../../../core/scope.ts';
@@ -40,6 +41,9 @@ export interface LoadReporterDeps extends LoadMeterDeps {
 /** Sender of a node's load reports. Runs a timer only while the leader needs reports. */
 export class LoadReporter {
   readonly #deps: LoadReporterDeps;
+  readonly #measured = new Selection<ServiceAssignment>(
+    (one) => one.isAutoscaled || one.balancing?.canary !== undefined,
+  );
   #isRunning = false;
   #isFailing = false;
   readonly #reports: Loop;
@@ -75,9 +79,9 @@ export class LoadReporter {
     return this.#services().length + this.#arriving().length > 0;
   }
 
-  #services(): ServiceAssignment[] {
+  #services(): readonly ServiceAssignment[] {
     const { services = [] } = this.#deps.known.current ?? {};
-    return services.filter((one) => one.isAutoscaled || one.balancing?.canary !== undefined);
+    return this.#measured.of(services);
   }
 
   #arriving(): TaskAssignment[] {
