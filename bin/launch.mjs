@@ -17,8 +17,9 @@ const pinnedNode = `${root}node_modules/node/bin/node`;
  *
  * @param {string} source - Path of the module that exports `runProcess`, relative to the root.
  * @param {(message: string) => void} report - Prints the reason why the program cannot run.
+ * @param {string} folder - Folder of the bundle, below `dist/src`.
  */
-export function launch(source, report) {
+export function launch(source, report, folder = 'cli') {
   /** @param {string} message */
   const fail = (message) => {
     report(message);
@@ -26,7 +27,7 @@ export function launch(source, report) {
   };
   // Node does not strip types under node_modules, and the published package has no sources.
   const isCheckout = existsSync(root + source) && !root.includes('/node_modules/');
-  const main = root + (isCheckout ? source : `dist/src/cli/${basename(source, '.ts')}.js`);
+  const main = root + (isCheckout ? source : `dist/src/${folder}/${basename(source, '.ts')}.js`);
   if (!existsSync(main)) {
     fail(
       `Cannot run ${root}: it has no dist/, expected a package that "npm pack" made, ` +

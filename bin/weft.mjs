@@ -5,7 +5,9 @@ import { homedir } from 'node:os';
 import { launch } from './launch.mjs';
 
 useCompileCache();
-launch('src/cli/main.ts', (message) => process.stderr.write(`weft: ${message}\n`));
+const report = (message) => process.stderr.write(`weft: ${message}\n`);
+if (process.argv[2] === 'agent') launch('src/cli/agent-main.ts', report, 'agent');
+else launch('src/cli/main.ts', report);
 
 /**
  * Enables Node's compile cache in the user's cache directory, so that an agent restarts quickly.

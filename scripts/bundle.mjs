@@ -2,7 +2,7 @@
 // Compared with about 1,500 separate modules, a bundled agent starts in two thirds of the time and
 // uses less memory.
 import { cpSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
-import { join } from 'node:path';
+import { basename, join } from 'node:path';
 import { bundlePage } from './bundle-page.mjs';
 
 /**
@@ -14,6 +14,49 @@ const FOLDER = 'node_modules/.cache/weft/package';
 const EXTERNAL = ['koffi'];
 /** Entry points of the programs `weft` and `weft-cni`. */
 const PROGRAMS = ['src/cli/main.ts', 'src/features/cni/plugin/weft-cni.ts'];
+/** Entry point of the agent's script: the command `weft agent`, and what other commands need. */
+const AGENT = `
+  export { runProcess, runRealAgent as runAgent } from './src/cli/agent-main.ts';
+  export const cleanUpAgent = async (options) => (await import('./src/agent.ts')).cleanUpAgent(options);`;
+/** Module that runs that script. */
+const AGENT_LOADER = `
+  import { runCachedScript } from './src/io/cached-script.ts';
+  const script = new URL('agent-script.js', import.meta.url);
+  export const { runProcess, runAgent, cleanUpAgent } = runCachedScript(script, import.meta);`;
+/** Large packages that many agents never load. They stay out of the script, which is resident. */
+const ON_DEMAND = ['dockerode', '@grpc/grpc-js', '@grpc/proto-loader'];
+const fileOf = (name) => `${basename(name)}.js`;
+/** Plugin that makes the script load those packages from their own files. */
+const WITHOUT_ON_DEMAND = {
+  name: 'without-on-demand',
+  setup(build) {
+    const namespace = 'on-demand';
+    const filter = new RegExp(`^(?:${ON_DEMAND.join('|')})$`);
+    build.onResolve({ filter }, ({ path }) => ({ path, namespace }));
+    build.onLoad({ filter, namespace }, ({ path }) => ({
+      contents: `module.exports = require('./${fileOf(path)}').default;`,
+    }));
+    build.onResolve({ filter: /./, namespace }, ({ path }) => ({ path, external: true }));
+  },
+};
+/** Options that give the script the form that `runCachedScript` expects. */
+const AS_SCRIPT = {
+  format: 'cjs',
+  banner: { js: "(function (module, require, importMeta) { 'use strict';" },
+  footer: { js: '})' },
+  define: { 'import.meta': 'importMeta' },
+  supported: { 'dynamic-import': false },
+  plugins: [WITHOUT_ON_DEMAND],
+};
+/** Plugin that makes the other commands load the agent from its script. */
+const WITHOUT_AGENT = {
+  name: 'without-agent',
+  setup: (build) =>
+    build.onResolve({ filter: /^[./]+agent\.ts$/ }, () => ({
+      path: '../agent/agent-main.js',
+      external: true,
+    })),
+};
 /** Folder of the dashboard's page, below `dist`. `dashboard-page.ts` reads the folder. */
 const PAGE_FOLDER = 'src/dashboard';
 /** Preamble that defines `require` for the CommonJS packages in the ES module bundle. */
@@ -86,31 +129,43 @@ export async function bundleSources(source, folder, minify = false) {
  */
 export async function bundleProgram(source, dist, { minify = false, modules = [] }) {
   const { build } = await import('esbuild');
-  const { metafile } = await build({
-    absWorkingDir: source,
-    entryPoints: [...PROGRAMS, ...threads(source), ...modules],
-    // All entry points share one folder, because a module looks for its worker's file next to
-    // itself.
-    outdir: join(dist, 'src/cli'),
-    entryNames: '[name]',
-    bundle: true,
-    splitting: true,
-    format: 'esm',
-    platform: 'node',
-    target: 'node24',
-    external: EXTERNAL,
-    banner: { js: BANNER },
-    plugins: [WITHOUT_ZOD_LOCALES, WITHOUT_DOCKERODE_EXTRAS, WITHOUT_FORGE],
-    // Remove whitespace, because V8 keeps the source text in memory. Keep names for stack traces.
-    ...(minify ? { minify } : { minifyWhitespace: true, lineLimit: LINE_LENGTH }),
-    metafile: true,
-    logLevel: 'warning',
+  const bundle = ({ plugins = [], ...options }) =>
+    build({
+      absWorkingDir: source,
+      entryNames: '[name]',
+      bundle: true,
+      format: 'esm',
+      platform: 'node',
+      target: 'node24',
+      external: EXTERNAL,
+      banner: { js: BANNER },
+      plugins: [WITHOUT_ZOD_LOCALES, WITHOUT_DOCKERODE_EXTRAS, WITHOUT_FORGE, ...plugins],
+      // Remove whitespace, because V8 keeps the source text in memory. Keep names for stack traces.
+      ...(minify ? { minify } : { minifyWhitespace: true, lineLimit: LINE_LENGTH }),
+      metafile: true,
+      logLevel: 'warning',
+      ...options,
+    });
+  const [cli, agent] = [join(dist, 'src/cli'), join(dist, 'src/agent')];
+  const entry = (contents, name) => ({
+    stdin: { contents, resolveDir: source },
+    outfile: join(agent, name),
   });
+  // A command loads only the chunks that it needs. Chunks would delay the start of the agent and
+  // of its threads, so each of these is one file.
+  const bundles = await Promise.all([
+    bundle({ entryPoints: PROGRAMS, outdir: cli, splitting: true, plugins: [WITHOUT_AGENT] }),
+    bundle({ ...entry(AGENT, 'agent-script.js'), ...AS_SCRIPT }),
+    bundle({ ...entry(AGENT_LOADER, 'agent-main.js'), banner: {} }),
+    ...ON_DEMAND.map((name) => bundle(entry(`export default require('${name}');`, fileOf(name)))),
+    // A module looks for its thread's file next to itself.
+    bundle({ entryPoints: [...threads(source), ...modules], outdir: agent }),
+  ]);
   const page = await bundlePage(source);
   mkdirSync(join(dist, PAGE_FOLDER), { recursive: true });
   for (const [name, bytes] of page.files) writeFileSync(join(dist, PAGE_FOLDER, name), bytes);
-  return [metafile, page.metafile]
-    .flatMap(({ outputs }) => Object.values(outputs))
+  return [...bundles, page]
+    .flatMap(({ metafile }) => Object.values(metafile.outputs))
     .flatMap(({ inputs }) => Object.keys(inputs).filter((file) => inputs[file].bytesInOutput > 0));
 }
 

@@ -73,6 +73,8 @@ export async function runAgent(options: AgentOptions): Promise<void> {
     await readyFile.remove();
     await Promise.all(threads.map((thread) => thread.close())); // Close any packet forwarding threads that were never used, as on a host outside a cluster.
     exitAfter(LINGER_MS, stopThreads);
+    // An explicit exit skips Node's disposal of the heap.
+    process.once('beforeExit', () => void stopThreads().then(() => process.exit()));
   }
 }
 

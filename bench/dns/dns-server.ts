@@ -13,7 +13,7 @@ import { benchNetwork } from './dns-names.ts';
 const SETTLE_MS = 5_000;
 
 const [program = '', port] = process.argv.slice(2);
-const module = new URL('../dist/src/cli/dns-server.js', `file://${program}`).href;
+const module = new URL('../dist/src/agent/dns-server.js', `file://${program}`).href;
 const { DnsServer } = (await import(
   module
 )) as typeof import('../../src/node/dns/server/dns-server.ts');

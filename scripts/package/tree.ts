@@ -36,8 +36,14 @@ const HOST_FILES = {
   'firewall/weft-service.xml': 'usr/lib/firewalld/services/weft.xml',
   'firewall/weft-zone.xml': 'usr/lib/firewalld/zones/weft.xml',
 };
-/** Files of the package `koffi` that its ES module needs. The others are C++ sources. */
-const KOFFI_FILES = ['package.json', 'index.js', 'src/koffi/index.js', 'src/koffi/src/static.js'];
+/** Files of the package `koffi`, as ES module and as CommonJS. The others are C++ sources. */
+const KOFFI_FILES = [
+  'package.json',
+  ...['index', 'src/koffi/index', 'src/koffi/src/static'].flatMap((name) => [
+    `${name}.js`,
+    `${name}.cjs`,
+  ]),
+];
 
 /**
  * Fills `tree` with an installation of weft, as `usr/` and `etc/`. All links are relative, and

@@ -14,7 +14,7 @@ const COMPOSE_UNITS: Readonly<Record<string, number>> = {
   d: 86_400e9,
   w: 604_800e9,
 };
-const TERM = /(\d+(?:\.\d*)?|\.\d+)(ns|us|µs|ms|s|m|h|d|w)/g;
+const TERM = /(\d+(?:\.\d*)?|\.\d+)(ns|us|\u00b5s|ms|s|m|h|d|w)/g;
 
 /**
  * Parses a duration of Go (`10s`, `1m30s`, `1.5h`, `0`) into whole nanoseconds. Returns undefined

@@ -9,7 +9,7 @@ import {
 } from 'node:net';
 import { dirname } from 'node:path';
 import type { TLSSocket } from 'node:tls';
-import { getRequestListener, type HttpBindings } from '@hono/node-server';
+import type { getRequestListener, HttpBindings } from '@hono/node-server';
 import { operationFailed } from '../../core/coded-error.ts';
 import { formatHostPort } from '../../core/net/ip.ts';
 import { swarmPortAdvice } from '../../protocol/options/swarm-migration.ts';
@@ -90,7 +90,7 @@ export async function serveHttp(
   address: ListenAddress,
   others?: DockerProxy,
 ): Promise<HttpServer> {
-  const answer = getRequestListener(handler);
+  const answer = requestListener(handler);
   const limit = new ConnectionLimit(address.kind === 'unix' ? UNIX_BOUNDS : TCP_BOUNDS);
   const http = createServer((request, response) => {
     if (others !== undefined) response.setHeader('Connection', 'close');
@@ -178,6 +178,15 @@ export async function serveTls(
   return { port: portOf(server), close, setIdentity };
 }
 
+/** Loads hono's adapter at the first request. It loads undici, which would delay an agent's start. */
+const requestListener: typeof getRequestListener = (handler) => {
+  let listener: ReturnType<typeof getRequestListener> | undefined;
+  return async (request, response) => {
+    listener ??= (await import('@hono/node-server')).getRequestListener(handler);
+    await listener(request, response);
+  };
+};
+
 /** Creates an HTTPS server without a port of its own. */
 export function tlsAcceptor(handler: PeerHandler, identity: TlsIdentity): TlsAcceptor {
   const { server, close, setIdentity } = tlsServer(handler, identity);
@@ -198,7 +207,7 @@ function tlsServer(
 } {
   const peers = new ConnectionPeers(identity.trust);
   const peerBehind = (socket: Socket): Peer => peers.of(socket as TLSSocket);
-  const answer = getRequestListener((request, bindings) => {
+  const answer = requestListener((request, bindings) => {
     const { incoming } = bindings as HttpBindings; // The cast is safe, because this server never uses HTTP/2.
     const { socket } = incoming;
     const vouch = (): void => clients.vouchFor(socket);
