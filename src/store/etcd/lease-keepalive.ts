@@ -1,5 +1,6 @@
 import { SYSTEM_CLOCK, systemSchedule } from '../../io/system.ts';
 import type { EtcdClient } from './etcd-client.ts';
+import { EtcdError } from './etcd-error.ts';
 import type { Int64 } from './etcd-protocol.ts';
 
 /**
@@ -96,18 +97,25 @@ export class LeaseKeepalive {
     this.#cancelExpiry = systemSchedule(atMs, () => this.#lose());
   }
 
-  /** Postpones the expiry if etcd only stalls. Its status needs neither a disk nor a quorum. */
+  /** Postpones the expiry if etcd only stalls. */
   async #check(): Promise<void> {
-    const { client, isUnrivaled } = this.#options;
     const untilMs = SYSTEM_CLOCK.nowMs() + 3 * CHECK_MS;
-    const statuses = client.endpoints.map((url) =>
-      client.callAt(url, 'Maintenance/Status', {}, CHECK_MS),
+    const answers = await Promise.all([this.#isEtcdRunning(), this.#options.isUnrivaled(CHECK_MS)]);
+    if (answers.every(Boolean)) this.#holdUntil(untilMs);
+  }
+
+  /** Checks that a member refuses an empty key. Even its status can wait for a stalled disk. */
+  async #isEtcdRunning(): Promise<boolean> {
+    const { client } = this.#options;
+    const refusals = client.endpoints.map((url) =>
+      client.callAt(url, 'KV/Range', { key: Buffer.alloc(0) }, CHECK_MS).catch((error: unknown) => {
+        if (!(error instanceof EtcdError)) throw error;
+      }),
     );
-    const [status, isAlone] = await Promise.all([
-      Promise.any(statuses).catch(() => undefined),
-      isUnrivaled(CHECK_MS),
-    ]);
-    if (status !== undefined && isAlone) this.#holdUntil(untilMs);
+    return await Promise.any(refusals).then(
+      () => true,
+      () => false,
+    );
   }
 
   #progressed(): void {
