@@ -4,11 +4,11 @@ import { PROTO_TCP, PROTO_UDP, TCP_SYN } from '../../src/core/net/packet.ts';
 import { OUTLIERS } from '../../src/features/balancing/node/outliers-feature.ts';
 import { DASHBOARD } from '../../src/features/dashboard/node/dashboard-feature.ts';
 import { FEATURES } from '../../src/features/feature-list.ts';
-import type { Feature } from '../../src/node/feature.ts';
 import { ZoneBuilder } from '../../src/node/dns/zone-builder.ts';
+import type { Feature } from '../../src/node/feature.ts';
+import { ejectionKey } from '../../src/node/gossip/ejection-index.ts';
 import { applyChange } from '../../src/protocol/assignment-changes.ts';
 import type { AssignmentChange, ServiceAssignment } from '../../src/protocol/session-protocol.ts';
-import { ejectionKey } from '../../src/node/gossip/ejection-index.ts';
 import { ethernetFrame } from '../dataplane/frames.ts';
 import { JOIN, report } from '../dataplane/multicast/reports.ts';
 import { eventually } from '../support/lab/cluster.ts';
@@ -149,7 +149,10 @@ test('a change of one service reads no other service, and sends the same command
     };
     await change([serviceOn(NETWORK.id, 'first', '240.0.1.3')]);
     await host.addTask('first.1', '240.0.1.10');
-    const sent = [t.capture(dataPlane, 'apply', dataPlane.apply), t.capture(dataPlane, 'notify', dataPlane.notify)];
+    const sent = [
+      t.capture(dataPlane, 'apply', dataPlane.apply),
+      t.capture(dataPlane, 'notify', dataPlane.notify),
+    ];
     reads = 0;
     const web = serviceOn(NETWORK.id, 'web', '240.0.1.2');
     const changedZones = [await change([web])];
