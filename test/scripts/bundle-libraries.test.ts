@@ -34,8 +34,10 @@ test('the build lists the bundled libraries in CycloneDX', async (t) => {
   t.same(unlisted(absent), absent, 'no package that is outside the bundle');
 
   // esbuild labels each CommonJS module with its path.
-  const program = join(folder, 'first/src/cli');
-  const code = readdirSync(program).map((file) => read(program, file).replaceAll('\\\n', ''));
+  const code = ['cli', 'agent']
+    .map((name) => join(folder, 'first/src', name))
+    .flatMap((program) => readdirSync(program).map((file) => read(program, file)))
+    .map((source) => source.replaceAll('\\\n', ''));
   const labels = code.join('').matchAll(/"(?:[^"\s]*\/)?node_modules\/((?:@[^/]+\/)?[^/"]+)\//g);
   const labelled = [...new Set([...labels].map(([, name = '']) => name))];
   t.ok(labelled.length > 30, 'finds the labels');
