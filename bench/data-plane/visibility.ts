@@ -18,6 +18,7 @@ interface Contender {
   readonly cluster: (ground: Ground) => Promise<Cluster>;
   readonly fast: Sides;
   readonly userspace: Sides;
+  readonly encrypted: Sides;
   readonly published: Side;
 }
 
@@ -80,6 +81,12 @@ function suitesOf(ours: Contender, theirs: Contender): Suite[] {
   return [
     ...onBothPaths('direct', { measurements: [TCP_ONE, UDP_SMALL, RTT] }),
     {
+      suffix: '-encrypted',
+      ours: ours.encrypted.direct,
+      peers: [theirs.encrypted.direct],
+      measurements: [TCP_ONE],
+    },
+    {
       prefix: 'published-',
       ours: ours.published,
       peers: [theirs.published],
@@ -115,6 +122,7 @@ function contender(name: string, build: (ground: Ground) => Promise<string>): Co
     cluster,
     fast,
     userspace: sides('userspace', FAST_PATH_OFF, async (pair) => pathOf(pair)),
+    encrypted: sides('encrypted', ['--opt', 'encrypted'], async (pair) => pathOf(pair)),
     published: weftPublished('local', name, publishing),
   };
 }
