@@ -70,6 +70,8 @@ export interface UnusedOptions {
 
 interface PortCheck {
   readonly ready: Promise<void>;
+  /** Resolves once the first poll has had its effect. */
+  readonly polled: Promise<void>;
   isReady: boolean;
   readonly end: AbortController;
 }
@@ -95,11 +97,20 @@ export class TaskFlows {
    * Delays the state `running` of a started task until the task listens on the ports that its
    * service's other tasks serve. An update stops the next old task only after that state.
    *
-   * @returns undefined if the other tasks serve no port, and no feature delays the task
+   * @param isHealthy - True after a passed health check. Such a task probably listens, so even the
+   *   first of its service waits for one poll, and then gets flows as soon as it is `running`.
+   * @returns undefined if the task need not wait
    */
-  untilListening(task: TaskAssignment, directory: string): Promise<unknown> | undefined {
+  untilListening(
+    task: TaskAssignment,
+    directory: string,
+    isHealthy = false,
+  ): Promise<unknown> | undefined {
     const { view, delayStart } = this.#deps;
     const isAlone = expectedPorts(view, task, this.#publishedTargets(task)).size === 0;
+    if (isAlone && isHealthy && this.#publishedTargets(task).length > 0) {
+      return Promise.resolve(delayStart(task)).then(() => this.#follow(task, directory).polled);
+    }
     if (isAlone) return delayStart(task);
     return Promise.all([this.#follow(task, directory).ready, this.#draining.introduce(task)]);
   }
@@ -167,7 +178,8 @@ export class TaskFlows {
     const { served, isActive } = announcedOf(view, task, ports);
     const { promise: ready, resolve } = Promise.withResolvers<void>();
     const isReady = isActive || ports.length + served().size === 0;
-    const check = { ready, isReady, end: new AbortController() };
+    const firstPoll = Promise.withResolvers<void>();
+    const check = { ready, polled: firstPoll.promise, isReady, end: new AbortController() };
     this.#checks.set(task.id, check);
     const signal = AbortSignal.any([this.#deps.signal, check.end.signal]);
     const prepared = isActive ? undefined : this.#deps.delayStart(task);
@@ -188,8 +200,10 @@ export class TaskFlows {
         if (readiness.isReady) admit();
       },
       onListens: (listens) => setListens(task.id, listens),
+      onPoll: firstPoll.resolve,
       signal,
     }).then(async () => {
+      firstPoll.resolve();
       // The task has exited, or its sockets are unreadable. An exit aborts the signal.
       await pause(READY_TIMEOUT_MS, signal);
       if (!signal.aborted) admit();
