@@ -146,6 +146,10 @@ export interface UnaryMethods {
     Answer & { readonly ID: Int64; readonly TTL: Int64 }
   >;
   'Lease/LeaseRevoke': Method<ById, Answer>;
+  'Lease/LeaseTimeToLive': Method<
+    ById,
+    Answer & { readonly TTL: Int64; readonly grantedTTL: Int64 }
+  >;
   'Cluster/MemberAdd': Method<
     { readonly peerURLs: readonly string[]; readonly isLearner: boolean },
     Answer & { readonly member: EtcdMember }

@@ -6,10 +6,14 @@ import { StoreError } from '../../core/store-error.ts';
 import { SYSTEM_CLOCK, systemScope } from '../../io/system.ts';
 import type { EtcdClient } from './etcd-client.ts';
 import type { Int64, KeyValue } from './etcd-protocol.ts';
-import { LEASE_TTL_MS, LeaseKeepalive, RENEW_MS } from './lease-keepalive.ts';
+import { HOLD_MS, isAbandoned, LeaseKeepalive } from './lease-keepalive.ts';
 
 /** Delay between attempts to read or acquire the leader key while etcd is unavailable. */
 const RETRY_MS = 200;
+/** Interval between checks of the lease of a leader that this manager does not hear. */
+const CHECK_MS = 250;
+/** Time after a sign of life in which a leader's lease needs no check. */
+const TRUST_MS = 2_000;
 
 /** Term of one manager as leader. It ends when the leader key is overwritten or deleted. */
 export interface Term {
@@ -55,8 +59,8 @@ export class Leadership {
   /** Revision of the leader key to swap against: 0 if absent, undefined while one leads. */
   #vacancy: number | undefined;
   #lease: LeaseKeepalive | undefined;
-  /** Lease of the manager that this one follows, and the time at which to renew it next. */
-  #followed: { readonly id: Int64; dueMs: number } | undefined;
+  /** Time of the next check of the followed leader's lease. */
+  #checkAtMs = 0;
   /**
    * IDs of the etcd leases from this manager's earlier attempts to become leader. A delayed write
    * can still attach the leader key to such a lease. The manager then treats the leadership as
@@ -83,7 +87,7 @@ export class Leadership {
   }
 
   /**
-   * Replaces a leader that is known to be dead, without waiting for its lease to expire. Has no
+   * Replaces a leader that is known to be dead, without waiting for its lease. Has no
    * effect if `term` has ended. Returns true if this manager now leads. Throws as {@link
    * EtcdClient.call} does.
    */
@@ -93,25 +97,21 @@ export class Leadership {
   }
 
   /**
-   * Renews the lease of the followed leader, which has just shown that it is alive. A member whose
-   * disk stalls does not pass on the leader's own renewals, or does not receive them.
+   * Records that the followed leader has just shown that it is alive. It then keeps its place
+   * without renewals, which a member with a stalled disk does not accept.
    */
   support(): void {
-    const lease = this.#state.kind === 'following' ? this.#followed : undefined;
-    if (lease === undefined || SYSTEM_CLOCK.nowMs() < lease.dueMs) return;
-    lease.dueMs = SYSTEM_CLOCK.nowMs() + RENEW_MS;
-    // The leader notices by itself if its lease is lost.
-    this.#options.client.renewLease(lease.id, RENEW_MS).catch(() => {});
+    this.#checkAtMs = SYSTEM_CLOCK.nowMs() + TRUST_MS;
   }
 
   /**
    * Steps down so that another candidate can take over immediately. This candidate campaigns again
-   * after one lease TTL if there is still no leader. Resolves when etcd has revoked the lease or
+   * after {@link HOLD_MS} if there is still no leader. Resolves when etcd has revoked the lease or
    * the request has timed out.
    */
   async resign(): Promise<void> {
     if (this.#state.kind !== 'leading') return;
-    this.#standsBackUntilMs = SYSTEM_CLOCK.nowMs() + LEASE_TTL_MS;
+    this.#standsBackUntilMs = SYSTEM_CLOCK.nowMs() + HOLD_MS;
     this.#become({ kind: 'none' });
     await this.#endLease();
   }
@@ -165,9 +165,24 @@ export class Leadership {
     this.#vacancy = undefined;
     this.#spentLeases.clear();
     this.#standsBackUntilMs = 0;
-    this.#followed = { id: kv.lease, dueMs: 0 };
     if (isOurs) this.#become({ kind: 'leading', term });
-    else this.#become({ kind: 'following', leader: JSON.parse(kv.value.toString()), term });
+    else {
+      this.#become({ kind: 'following', leader: JSON.parse(kv.value.toString()), term });
+      void this.#watchLease(kv.lease, term);
+    }
+  }
+
+  /** Campaigns once the followed leader is silent and has abandoned its lease. Never rejects. */
+  async #watchLease(id: Int64, term: Term): Promise<void> {
+    const state = this.#state;
+    const isFollowed = (): boolean => state === this.#state && !this.#scope.isClosed;
+    const isDue = (): boolean => isFollowed() && SYSTEM_CLOCK.nowMs() >= this.#checkAtMs;
+    this.support();
+    while (isFollowed()) {
+      const isOver = isDue() && (await isAbandoned(this.#options.client, id).catch(() => false));
+      if (isOver && isDue()) return this.#stand(term.revision);
+      await this.#scope.pause(Math.max(CHECK_MS, this.#checkAtMs - SYSTEM_CLOCK.nowMs()));
+    }
   }
 
   /** Revokes the current lease. Resolves when etcd confirms or the request times out. */

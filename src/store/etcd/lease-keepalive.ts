@@ -4,21 +4,21 @@ import { EtcdError } from './etcd-error.ts';
 import type { Int64 } from './etcd-protocol.ts';
 
 /**
- * TTL of the leading manager's etcd lease, in seconds. The TTL exceeds etcd's own election time of
- * about 3 s, so the manager stays leader through a Raft election. A longer TTL would delay the
- * failover when the other managers do not detect the leader's failure themselves.
+ * Time for which a renewal keeps a manager the leader. It exceeds etcd's own election time of about
+ * 3 s. A longer time would delay the failover from a leader that no other manager has reached.
  */
-const TTL_S = 5;
-export const LEASE_TTL_MS: number = TTL_S * 1_000;
-/** Interval between renewals of the leader's etcd lease: three per TTL. */
-export const RENEW_MS: number = LEASE_TTL_MS / 3;
+export const HOLD_MS = 5_000;
+/** Interval between renewals of the leader's etcd lease. */
+const RENEW_MS = HOLD_MS / 3;
 const RENEW_MS_MIN = 200;
-/** Round trips by which a renewal starts earlier, so that the TTL has room for a second attempt. */
+/** Round trips by which a renewal starts earlier, which leaves room for a second attempt. */
 const RENEW_ROUND_TRIPS = 3;
-/** A short timeout suffices, because the lease soon expires anyway. */
+/** A short timeout suffices, because the lease soon counts as abandoned anyway. */
 const REVOKE_TIMEOUT_MS = 2_000;
 /** Time without a completed read after which etcd's disk counts as hung, and no longer as slow. */
 const STALL_MS_MAX = 15_000;
+/** TTL of the lease in etcd. A member whose disk stalls blocks renewals, but still ends leases. */
+const TTL_S = (STALL_MS_MAX + HOLD_MS) / 1_000;
 /** Timeout of the check whether etcd only stalls. It ends before the lease would expire. */
 const CHECK_MS = 1_000;
 
@@ -32,14 +32,20 @@ export interface KeepaliveOptions {
   readonly onLost: () => void;
 }
 
+/** Checks whether a lease has had no renewal for {@link HOLD_MS}. Throws as `EtcdClient.call` does. */
+export async function isAbandoned(client: EtcdClient, id: Int64): Promise<boolean> {
+  const { TTL, grantedTTL } = await client.call('Lease/LeaseTimeToLive', { ID: id });
+  return Number(TTL) < Number(grantedTTL) - HOLD_MS / 1_000;
+}
+
 /**
- * Keepalive that renews an etcd lease until the lease is revoked. This host measures the TTL on its
- * monotonic clock, from the moment it sent the last successful renewal. A host that is cut off
- * therefore considers the lease expired before etcd does.
+ * Keepalive that renews an etcd lease until the lease is revoked. This host measures {@link HOLD_MS}
+ * on its monotonic clock, from the moment it sent the last successful renewal. A host that is cut off
+ * therefore gives up before the lease counts as abandoned.
  *
- * While disks stall, etcd may answer no renewal, but it does not end the lease either. The holder
- * then keeps the lease for up to {@link STALL_MS_MAX}. That limit also applies if renewals succeed,
- * because a member with a hung disk can still answer them.
+ * While disks stall, etcd may answer no renewal. The holder then keeps the lease for up to
+ * {@link STALL_MS_MAX}. That limit also applies if renewals succeed, because a member with a hung
+ * disk can still answer them.
  */
 export class LeaseKeepalive {
   readonly id: Int64;
@@ -57,7 +63,7 @@ export class LeaseKeepalive {
     const { ID } = await options.client.call('Lease/LeaseGrant', { TTL: TTL_S });
     const lease = new LeaseKeepalive(options, ID);
     lease.#progressed();
-    lease.#holdUntil(sentAtMs + LEASE_TTL_MS);
+    lease.#holdUntil(sentAtMs + HOLD_MS);
     lease.#renewAfter(sentAtMs);
     return lease;
   }
@@ -138,10 +144,10 @@ export class LeaseKeepalive {
       () => this.#progressed(),
       () => {}, // The next renewal reads again.
     );
-    const isThere = await client.renewLease(this.id, LEASE_TTL_MS).catch(() => undefined);
+    const isThere = await client.renewLease(this.id, HOLD_MS).catch(() => undefined);
     if (this.#isOver) return;
     if (isThere === false) return this.#lose();
-    if (isThere === true) this.#holdUntil(sentAtMs + LEASE_TTL_MS);
+    if (isThere === true) this.#holdUntil(sentAtMs + HOLD_MS);
     this.#renewAfter(sentAtMs);
   }
 }

@@ -1,4 +1,5 @@
 import { spawn } from 'node:child_process';
+import { setTimeout as delay } from 'node:timers/promises';
 import { type Test, test } from 'tap';
 import { SILENT_LOG } from '../../../src/core/capabilities.ts';
 import { StoreError } from '../../../src/core/store-error.ts';
@@ -24,7 +25,7 @@ class Candidates {
     this.#t = t;
   }
 
-  add(name: string, client: EtcdClient): Leadership {
+  add(name: string, client: EtcdClient, isUnrivaled = false): Leadership {
     const onChange = (state: LeadershipState): void => {
       if (state.kind === 'leading') this.said.add(`${name} leads`);
       else if (state.kind === 'none') this.said.add(`${name} none`);
@@ -36,6 +37,7 @@ class Candidates {
       value: name,
       log: SILENT_LOG,
       onChange,
+      isUnrivaled: async () => isUnrivaled,
     });
     this.#t.teardown(() => leadership.close());
     return leadership;
@@ -133,6 +135,23 @@ test('Leadership: a leader cut off from etcd steps down before another candidate
   t.same(inOrder, ['a leads', 'b follows a', 'a none', 'b none', 'b leads']);
   path.mend();
   await candidates.hear(['a follows b']);
+});
+
+test('Leadership: a leader that is heard outlasts a time in which etcd takes no renewal', {
+  skip,
+}, async (t) => {
+  const cluster = await EtcdCluster.start(t, 1);
+  const clients = [await cluster.client(t), await cluster.client(t)] as const;
+  for (const client of clients) client.renewLease = () => Promise.reject(new Error('stalled'));
+  const candidates = new Candidates(t);
+  candidates.add('a', clients[0], true);
+  await candidates.hear(['a leads']);
+  const b = candidates.add('b', clients[1]);
+  const pulse = setInterval(() => b.support(), 500);
+  await delay(8_000);
+  clearInterval(pulse);
+  t.same(candidates.said.all, ['a leads', 'b follows a']);
+  await candidates.hear(['b leads', 'a follows b']);
 });
 
 /**
