@@ -103,7 +103,8 @@ export class SitePaths {
 
   routeTo(vtep: Ip): PeerRoute {
     const directAddress = this.#direct.get(vtep)?.address ?? vtep;
-    const mode = this.#modes.at(-1);
+    // A joining node can learn its peers from gossip before it learns the mode.
+    const mode = this.#modes.at(-1) ?? 'all';
     const isEncrypted = mode === 'between-sites' ? !this.#isInSite(vtep) : mode === 'all';
     return {
       ...(directAddress !== vtep && { directAddress }),

@@ -66,6 +66,14 @@ test('after a change, a node sends by the stricter mode and accepts by the laxer
   t.equal(after('all', 5_000), 'all all');
 });
 
+test('every path counts as encrypted until the mode is known', async (t) => {
+  const { site } = await start(t, peerAt('own', '10.1.0.1'));
+  const peer = peerAt('peer', '10.1.0.2');
+  t.same(site.routeTo(peer.vtep), { isEncrypted: true });
+  site.define([peer], 'per-network');
+  t.same(site.routeTo(peer.vtep), {});
+});
+
 test('private peers without NAT are one site, but between-sites wants a proof', async (t) => {
   const { site, commands, advance } = await start(t, peerAt('own', '10.1.0.1'));
   const peers = [peerAt('private', '10.2.0.1'), peerAt('public', '203.0.113.1')];
