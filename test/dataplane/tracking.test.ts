@@ -203,6 +203,16 @@ inBothFamilies('a SYN that has waited with its retransmissions passes once', (t,
   t.equal(node.send('alice', client, BOB, SYN), 'port bob', 'a new connection passes at once');
 });
 
+inBothFamilies('a repeated SYN-ACK, which may get lost, does not hide the next SYN', (t, node) => {
+  const syn = () => node.send(BLUE, REMOTE_CLIENT, BOB, SYN);
+  t.equal(syn(), 'port bob');
+  node.send('bob', BOB, REMOTE_CLIENT, SYN_ACK);
+  t.equal(syn(), 'drop stale-syn');
+  node.nowMs += 1_000;
+  node.send('bob', BOB, REMOTE_CLIENT, SYN_ACK);
+  t.same([syn(), syn()], ['port bob', 'drop stale-syn']);
+});
+
 inBothFamilies('a thread that is far behind its queues drops only SYNs', (t, node) => {
   node.connect(BOB, 'bob', BOB, ALICE);
   node.world.vswitch.dropsSyns = true;

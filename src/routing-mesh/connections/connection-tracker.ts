@@ -9,6 +9,7 @@ import {
   TRIAL_RULE,
 } from './connection-records.ts';
 import {
+  awaitsAck,
   CLOSED,
   ESTABLISHED,
   FORBIDDEN,
@@ -274,7 +275,11 @@ export class ConnectionTracker {
   #isDuplicateSyn(status: number): boolean {
     const { table, slot } = this;
     const isRecent = Math.abs(table.idleTicks(slot)) < this.synRetryTicks;
-    return isRecent && mayRepeatSyn(status) && table.records.packets(slot, true) > 0;
+    if (!isRecent || !mayRepeatSyn(status)) return false;
+    const sent = table.records.packets(slot, true);
+    // A server repeats its SYN-ACK at about the times at which a client without one repeats its SYN.
+    const isAnswerRepeated = awaitsAck(status) && table.records.packets(slot, false) > sent;
+    return sent > 0 && !isAnswerRepeated;
   }
 
   /** Checks whether a connection stays until its server accepts the SYN that has its key. */
