@@ -101,8 +101,8 @@ export interface Count {
   readonly sockets: number;
   /** Counts of weft, by their origin. */
   readonly weft: Readonly<Record<string, number>>;
-  /** Flows that exceed the sockets, with the longest idle time first. */
-  readonly surplus?: readonly object[];
+  /** All flows, the youngest first, if they outnumber the sockets. */
+  readonly flows?: readonly object[];
 }
 
 /**

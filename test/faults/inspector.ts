@@ -78,10 +78,7 @@ export async function takeCensus(bed: Bed): Promise<void> {
         held: held.filter((service) => service === name).length,
         sockets: socketCount,
         weft: { flows: own.length, ...(metered && { autoscaler: metered.Connections }) },
-        surplus: own
-          .sort((a, b) => a.idleMs - b.idleMs)
-          .slice(socketCount)
-          .reverse(),
+        flows: own.length > socketCount ? own.sort((a, b) => a.ageMs - b.ageMs) : [],
       };
     });
   };
