@@ -26,6 +26,7 @@ interface Flow {
   readonly backend: string;
   readonly service?: string;
   readonly gone: boolean;
+  readonly ageMs: number;
   readonly idleMs: number;
 }
 
