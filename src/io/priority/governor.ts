@@ -104,6 +104,18 @@ export class Governor {
     if (isWithin !== this.#isPromoted) this.#set(isWithin);
   }
 
+  /**
+   * Paces the calling thread in each turn of its event loop, without waking it. Pacing its own work
+   * would not do: V8's sweeper polls in that loop for a helper thread, which has a lower level.
+   */
+  paceEachTurn(): void {
+    const turn = (): void => {
+      this.pace(performance.now() | 0);
+      setImmediate(turn).unref();
+    };
+    if (this.#isOn) turn();
+  }
+
   /** Makes the threads ordinary, also if an earlier agent has promoted them. */
   release(): void {
     if (this.#threads().some(isRealTime)) this.#set(false);

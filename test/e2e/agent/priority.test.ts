@@ -1,3 +1,4 @@
+import { execFileSync } from 'node:child_process';
 import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
 import { test } from 'tap';
@@ -121,6 +122,22 @@ test('the agent and etcd have priority within limits, and tasks have none', OPTI
     await agent.stop();
     t.same(levels(etcd), [0]);
   });
+});
+
+test('a thread that polls in its event loop loses its priority', OPTIONS, (t) => {
+  const module = (name: string) => import.meta.resolve(`../../../src/io/priority/${name}.ts`);
+  const script = `
+    import { ALLOWANCES, Governor } from '${module('governor')}';
+    import { isRealTime, setPriorityState, THIS_THREAD } from '${module('real-time')}';
+    setPriorityState({});
+    new Governor(ALLOWANCES.dns).paceEachTurn();
+    console.log(isRealTime(THIS_THREAD));
+    const poll = () => (isRealTime(THIS_THREAD) ? setImmediate(poll) : console.log(false));
+    poll();`;
+  const options = { encoding: 'utf8', timeout: 30_000 } as const;
+  const output = execFileSync(process.execPath, ['--input-type=module', '-e', script], options);
+  t.equal(output, 'true\nfalse\n', 'and pacing does not keep the loop awake');
+  t.end();
 });
 
 test('an agent works if the host refuses priority, and the doctor says so', OPTIONS, async (t) => {

@@ -36,7 +36,6 @@ export interface DnsServiceDeps {
   readonly random: Random;
   readonly counters: DnsCounters;
   readonly resolvConfPaths: ResolvConfPaths;
-  readonly onQuery?: () => void;
   readonly report: (event: DnsEvent) => void;
 }
 
@@ -101,8 +100,7 @@ export class DnsService implements ListenerDelegate, UpstreamDelegate {
   }
 
   message(bytes: Uint8Array, from: Incoming): void {
-    const { counters, onQuery } = this.#deps;
-    onQuery?.();
+    const { counters } = this.#deps;
     counters.add(from.transport === 'udp' ? 'queries_udp' : 'queries_tcp');
     this.#react(this.#responder.react(bytes, this.#senderOf(from)), from);
   }

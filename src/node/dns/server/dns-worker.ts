@@ -17,8 +17,7 @@ const random: Random = {
   bytes: (length) => new Uint8Array(randomBytes(length)),
 };
 
-const governor = new Governor(ALLOWANCES.dns);
-const pace = (): void => governor.pace(clock.nowMs() | 0);
+new Governor(ALLOWANCES.dns).paceEachTurn();
 
 const data = workerData as DnsWorkerData;
 const service = new DnsService({
@@ -26,12 +25,10 @@ const service = new DnsService({
   random,
   resolvConfPaths: data.resolvConfPaths,
   counters: new DnsCounters(data.counters),
-  onQuery: pace,
   report: (event: DnsEvent) => parentPort?.postMessage(event),
 });
 serveMessages((commands: readonly DnsCommand[]) => {
   for (const command of commands) service.apply(command);
-  pace();
 });
 flushCompileCache();
 collectGarbageWhenIdle(() => {}); // Updating a large DNS zone leaves much heap garbage.
