@@ -14,6 +14,7 @@ import { TableClock } from '../routing-mesh/connections/table-clock.ts';
 import { toTicks } from '../routing-mesh/connections/ticks.ts';
 import { Mesh } from '../routing-mesh/mesh.ts';
 import { OpenFlows } from '../routing-mesh/open-flows.ts';
+import { HOST_SCOPE } from '../routing-mesh/verdict.ts';
 import { CaptureHooks, CROSSING_PORT_IN } from './capture/capture-hooks.ts';
 import { openRecorder } from './capture/capture-recorder.ts';
 import type {
@@ -38,6 +39,7 @@ import { Peers } from './peers.ts';
 import type { Port } from './port.ts';
 import { PortWriter } from './port-writer.ts';
 import { QueueLag } from './queue-lag.ts';
+import { REST_MS, RestingPorts } from './resting-ports.ts';
 import { type KeptSegment, SEARCH_CHECK_MS, SearchData } from './search-data.ts';
 import { aeadProviders, chooseAead } from './secure/choose.ts';
 import { isSecureCommand, SecureControl } from './secure/secure-control.ts';
@@ -92,6 +94,8 @@ const WAKEUPS = trafficIndex('wakeups');
 const EVICTED = trafficIndex('flows-evicted');
 const UNTRACKED = trafficIndex('untracked-packets');
 const RUNT = dropIndex('runt');
+const QUERY_LIMITED = dropIndex('query-limited');
+const SYN_LIMITED = dropIndex('syn-limited');
 const TOO_BIG = dropIndex('too-big');
 const SEND_FAILED = dropIndex('send-failed');
 
@@ -126,6 +130,7 @@ export class PacketLoop {
   readonly #multicast: ThreadMulticast;
   readonly #retries: ThreadRetries;
   readonly #searchData: SearchData;
+  readonly #resting: RestingPorts;
   readonly #offload = new Offload();
   readonly #lag = new QueueLag(1.5 * IDLE_MS);
   /** Time at which the previous agent has last served packets. */
@@ -139,6 +144,8 @@ export class PacketLoop {
   #nextSegmentRetryMs = 0;
   /** Number of epoll events since the packet loop's last periodic cleanup. */
   #events = 0;
+  /** True if the current burst has met a limit of its sender. */
+  #isLimited = false;
   #running = true;
   #isServing = false;
 
@@ -195,6 +202,7 @@ export class PacketLoop {
     });
     this.#epoll = io.epoll;
     this.#epoll.add(io.control.wakeFd, TOKEN_WAKE_UP);
+    this.#resting = new RestingPorts(this.#epoll, (port) => this.#watch(port));
     this.#tables = new Tables({
       vswitch: this.#switch,
       mesh,
@@ -339,6 +347,7 @@ export class PacketLoop {
       },
       removed: (port) => {
         this.#multicast.snooping.remove(port);
+        this.#resting.forget(port);
         for (const fd of port.reads) this.#epoll.remove(fd);
       },
     };
@@ -378,6 +387,7 @@ export class PacketLoop {
     for (let index = 0; index < ready; index += 1) this.#serve(this.#epoll.token(index), nowMs);
     this.#fastPath?.collectNews(nowMs); // No waiting SYN should pay for earlier connections.
     if (!this.#searchData.isEmpty) this.#searchData.release(nowMs, this.#resend);
+    if (!this.#resting.isEmpty) this.#resting.wake(nowMs);
     if (nowMs >= this.#nextSweepMs) this.#sweep(nowMs);
     this.#io.priority.pace(nowMs | 0, this.#earnedUs());
   }
@@ -391,6 +401,7 @@ export class PacketLoop {
 
   get timeoutMs(): number {
     if (this.#lag.isChecking) return 0;
+    if (!this.#resting.isEmpty) return REST_MS;
     if (!this.#searchData.isEmpty) return SEARCH_CHECK_MS;
     return this.#fastPath?.expectsNews === true ? NEWS_MS : IDLE_MS;
   }
@@ -463,12 +474,16 @@ export class PacketLoop {
 
   #servePort(port: Port, nowMs: number): void {
     let most = 0;
+    this.#isLimited = false;
     for (let at = 0; at < port.reads.length; at += 1) {
       most = Math.max(most, this.#serveQueue(port, port.reads[at] ?? -1, nowMs));
     }
     this.#flush();
     if (most < port.burst) port.burst = Math.max(1, port.burst >> 1);
     else port.burst = Math.min(BURST_MAX, port.burst * 2);
+    // All outside clients share the queues of the host interface.
+    const isFlood = this.#isLimited && most === BURST_MAX && port.scope !== HOST_SCOPE;
+    if (isFlood) this.#resting.add(port, nowMs);
   }
 
   /** Forwards a burst from one queue of a port, and returns the number of frames. */
@@ -552,6 +567,7 @@ export class PacketLoop {
         return;
       case 'drop':
         this.#counters.drop(decision.drop);
+        this.#isLimited ||= decision.drop === QUERY_LIMITED || decision.drop === SYN_LIMITED;
         if (this.#switch.refuseDatagram(port, nowMs)) this.#answer(port, decision);
         return;
     }

@@ -24,7 +24,7 @@ function admitted(
 test("a task's SYN flood is cut to a rate, which completed handshakes raise", (t) => {
   const world = new World();
   t.equal(admitted(world, 'alice', '240.0.1.11', BURST + 10), BURST);
-  t.equal(admitted(world, 'alice', '240.0.1.11', 600, 100), 500);
+  t.equal(admitted(world, 'alice', '240.0.1.11', 600, 100), 200);
   world.mesh.tracker.writer.handshakes += 100;
   t.equal(admitted(world, 'alice', '240.0.1.11', 600, 100), 200);
   t.equal(admitted(world, 'alice', '240.0.1.12', 10, 100), 0, 'a forged address does not help');
