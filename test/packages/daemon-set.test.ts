@@ -191,6 +191,20 @@ test("the DaemonSet's pod connects containers on two nodes", { timeout: 1_500_00
   }
   await startServers(setup);
 
+  await t.test('the agent has real-time priority, or the doctor says why not', async (t) => {
+    const [native, unlimited] = [nodes[0]!, await PodmanHost.start(lab, 'node3', 'no-cpu')];
+    t.teardown(() => unlimited.close());
+    await unlimited.load(archive);
+    await playPod(unlimited, 'weft-1', { manager: unlimited.system.host.address, token: '' });
+    const isRealTime = async ({ system }: PodmanHost) =>
+      /^ *RR weft-packets/m.test((await system.exec(['ps', '-eLo', 'cls=,comm='])).stdout);
+    const isPromoted = async () => (await isRealTime(unlimited)) || undefined;
+    await t.resolves(eventually('a packet thread has priority', isPromoted));
+    // With cgroup v1, some kernels give a container no real-time budget.
+    const { stdout } = await native.weft('weft-1-agent', 'doctor').catch((error) => error);
+    t.equal(/real-time priority/.test(stdout), !(await isRealTime(native)), stdout);
+  });
+
   await t.test('a rolling update loses no packet', { timeout: 600_000 }, async (t) => {
     t.match(DAEMON_SET.spec.updateStrategy, { rollingUpdate: { maxSurge: 1, maxUnavailable: 0 } });
     const reports = await underTraffic(t, setup, async () => {

@@ -99,6 +99,12 @@ test('the Debian package', { timeout: 0 }, async (t) => {
     t.match(await two.sh(`journalctl _PID=$(${mainPid})`), /agent ready/);
   });
 
+  await t.test('the agent has real-time priority, and its task has none', async (t) => {
+    await t.resolves(two.until(`chrt --pid $(${mainPid}) | grep SCHED_RR`));
+    const policies = await onBoth('for pid in $(pidof busybox); do chrt --pid $pid; done');
+    t.same(policies.join('').match(/SCHED_\w+/g), ['SCHED_OTHER']);
+  });
+
   await t.test('the unit survives twenty quick crashes', async (t) => {
     await two.sh(`for crash in $(seq 20); do
       until pid=$(${mainPid}) && [ $pid != 0 ] && [ $pid != "$killed" ]; do :; done

@@ -80,16 +80,19 @@ export class IsolatedHost {
    * Starts the host. Call {@link IsolatedHost.close} before closing the lab.
    *
    * @param layout - `unified` mounts only cgroup v2, also on a machine with a hybrid layout.
+   *   `no-cpu` omits cgroup v1's CPU controller, in whose groups some kernels refuse real-time priority.
    */
   static async start(
     lab: Lab,
     host: LabHost,
-    layout: 'native' | 'unified' = 'native',
+    layout: 'native' | 'unified' | 'no-cpu' = 'native',
   ): Promise<IsolatedHost> {
     const folder = join(lab.folder, `${host.name}-root`);
     mkdirSync(folder);
     const all = hierarchies();
-    const own = layout === 'native' ? all : all.filter(({ type }) => type === 'cgroup2');
+    const own = all.filter(({ type, path }) =>
+      layout === 'unified' ? type === 'cgroup2' : layout === 'native' || !/\/cpu\b/.test(path),
+    );
     const roots = own.map(({ path }) => makeGroup(path, host.netns));
     for (const [file, weight] of Object.entries(CPU_WEIGHTS)) {
       for (const path of roots.map((root) => join(root, file)).filter(existsSync)) {

@@ -51,8 +51,8 @@ export class PodmanHost {
   }
 
   /** Adds a host to the lab. Call {@link PodmanHost.close} before closing the lab. */
-  static async start(lab: Lab, name: string): Promise<PodmanHost> {
-    const system = await IsolatedHost.start(lab, lab.addHost(name));
+  static async start(lab: Lab, name: string, layout?: 'no-cpu'): Promise<PodmanHost> {
+    const system = await IsolatedHost.start(lab, lab.addHost(name), layout);
     system.write('/etc/containers/containers.conf', CONTAINERS_CONF);
     system.write('/etc/containers/storage.conf', STORAGE_CONF);
     // The machine's resolvers are outside the lab, and so are podman's defaults for an empty file.
