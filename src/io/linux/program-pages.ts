@@ -15,13 +15,17 @@ export interface Mapping {
 /**
  * Keeps the used pages of the Node binary and its libraries in memory. A host that is short of
  * memory would evict them, and each thread would then wait for the disk.
+ *
+ * @returns false if the kernel has refused a part
  */
-export function lockProgramPages(): void {
+export function lockProgramPages(): boolean {
   const maps = readFileSync('/proc/self/maps', 'utf8');
+  let isLocked = true;
   for (const [, start = '', end = ''] of maps.matchAll(/^(\w+)-(\w+) r-[x-]p \S+ \S+ \d+ +\//gm)) {
     const address = Number.parseInt(start, 16);
-    mlock2(address, Number.parseInt(end, 16) - address, MLOCK_ONFAULT);
+    if (mlock2(address, Number.parseInt(end, 16) - address, MLOCK_ONFAULT) < 0) isLocked = false;
   }
+  return isLocked;
 }
 
 /**

@@ -24,13 +24,13 @@ export function favorAgent(): void {
       .filter(({ id, name }) => id === process.pid || !name.startsWith(THREAD_PREFIX))
       .map(({ id }) => id);
   const governor = new Governor(ALLOWANCES.control, { list });
+  const isLockRefused = !lockProgramPages();
   const pace = (): void => {
     governor.pace(performance.now() | 0);
-    setPriorityState({ refusal: governor.refusal });
+    setPriorityState({ refusal: governor.refusal, isLockRefused });
   };
   pace();
   setInterval(pace, CHECK_INTERVAL_MS).unref();
-  lockProgramPages();
   avoidOomKiller();
 }
 
@@ -55,6 +55,6 @@ function avoidOomKiller(): void {
       writeFileSync(OOM_SCORE_FILE, String(OOM_SCORE));
     }
   } catch {
-    // An unprivileged container refuses this, and real-time priority too, which the doctor reports.
+    // Some sandboxes grant everything else but withhold CAP_SYS_RESOURCE, and no user can change that.
   }
 }

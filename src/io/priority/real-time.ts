@@ -21,6 +21,8 @@ export const THIS_THREAD = 0;
 export interface PriorityState {
   /** Name of the error with which the host has refused real-time priority. */
   readonly refusal?: string | undefined;
+  /** True if the host has refused to lock the agent's code in memory. */
+  readonly isLockRefused?: boolean;
 }
 
 /** Returns undefined unless this process is an agent that asks for priority. */

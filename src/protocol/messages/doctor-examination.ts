@@ -75,6 +75,8 @@ const hostSchema = lazyObject(() => ({
   conntrack: z.object({ entries: count, limit: count }).optional(),
   /** Name of the error with which the host refuses real-time priority. */
   priorityRefusal: text.optional(),
+  /** True if the host refuses to lock the agent's code in memory. */
+  isLockRefused: flag.optional(),
   /** Directories of the agent that cannot take more data. */
   fullDirectories: list(z.object({ path: text, isReadOnly: flag })),
   /** Changes of weft's network state by other programs, in the last minutes. */

@@ -156,3 +156,13 @@ test('an agent works if the host refuses priority, and the doctor says so', OPTI
   const isQuiet = async () => (await doctor(agent)).findings.length === 0 || undefined;
   await t.resolves(eventually('the doctor finds nothing', isQuiet));
 });
+
+test('the doctor reports code that the host refuses to lock', OPTIONS, async (t) => {
+  const lab = new Lab();
+  t.teardown(() => lab.close());
+  const limited = ['prlimit', '--memlock=65536', 'setpriv', '--bounding-set=-ipc_lock'];
+  const agent = new LabAgent(lab, lab.addHost('host1'), [...limited, process.execPath, WEFT]);
+  await agent.start();
+  await agent.weft('init');
+  t.match((await doctor(agent)).findings, [{ code: 'priority-refused', text: /CAP_IPC_LOCK/ }]);
+});

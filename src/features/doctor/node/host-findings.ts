@@ -78,11 +78,15 @@ function conntrackProblems(host: InspectedHost): HostProblem[] {
   return [{ severity: 'fault', code: 'conntrack-full', text, command }];
 }
 
-function priorityProblems({ priorityRefusal }: InspectedHost): HostProblem[] {
-  if (priorityRefusal === undefined) return [];
-  const text = `the kernel refuses real-time priority (${priorityRefusal}), so new connections and names wait for busy workloads; allow it, or set "priority: off"`;
-  const command = 'grep RT_GROUP_SCHED /boot/config-*';
-  return [{ severity: 'warning', code: 'priority-refused', text, command }];
+function priorityProblems({ priorityRefusal, isLockRefused }: InspectedHost): HostProblem[] {
+  const problem = { severity: 'warning', code: 'priority-refused' } as const;
+  if (priorityRefusal !== undefined) {
+    const text = `the kernel refuses real-time priority (${priorityRefusal}), so new connections and names wait for busy workloads; give the agent CAP_SYS_NICE and its cgroup a real-time budget, or set "priority: off"`;
+    return [{ ...problem, text, command: 'grep RT_GROUP_SCHED /boot/config-*' }];
+  }
+  if (isLockRefused !== true) return [];
+  const text = `the kernel refuses to lock the agent's code, so a lack of memory can stall it; give the agent CAP_IPC_LOCK, or set "priority: off"`;
+  return [{ ...problem, text, command: 'systemctl cat weft' }];
 }
 
 /** Describes the latest change of weft's network state. One flush causes many differences. */

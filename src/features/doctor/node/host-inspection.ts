@@ -69,6 +69,7 @@ export async function inspectHost(
     drops: drops.slice(0, ITEMS_MAX),
     conntrack: conntrackUsage(),
     priorityRefusal: priorityState()?.refusal,
+    isLockRefused: priorityState()?.isLockRefused,
     fullDirectories: [...state, ...run],
     changes: (await reconciler.recentDifferences()).slice(0, ITEMS_MAX),
     failedRepairs: reconciler.failures,
