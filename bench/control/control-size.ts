@@ -3,7 +3,7 @@ import { type LabAgent, startCluster } from '../../test/support/lab/cluster.ts';
 import { Lab } from '../../test/support/lab/lab.ts';
 import { cpuMs } from '../cluster/process-usage.ts';
 import { BASELINE, buildCommit, buildPackage } from '../package.ts';
-import { type BenchOptions, type Row, row } from '../rows.ts';
+import { type BenchOptions, median, type Row, row } from '../rows.ts';
 import { createService, SimulatedNodes, startTasks } from './simulated-nodes.ts';
 
 const NODES = 100;
@@ -13,7 +13,7 @@ const TENTH = 'tenth';
 /** Time in which a leader finishes the work of a small change. */
 const CHANGE_MS = 600;
 /** Number of times that one run creates and removes a service. */
-const ROUNDS = 2;
+const ROUNDS = 3;
 /** Duration of an idle period: one heartbeat of each node. */
 const IDLE_MS = 5_000;
 
@@ -90,16 +90,21 @@ async function measureIdle({ manager, idleMs }: Side): Promise<void> {
   idleMs.push((cpuMs(manager.pid) - beforeMs) / (IDLE_MS / 1_000));
 }
 
-/** Creates and removes a service of one task. Each of the two counts as a change. */
+/**
+ * Creates and removes a service of one task. Each of the two counts as a change. The median leaves
+ * out a round with periodic work, such as a backup, which costs as much as dozens of changes.
+ */
 async function measureChange({ manager, nodes, idleMs, changeMs }: Side): Promise<void> {
-  const [beforeMs, sinceMs] = [cpuMs(manager.pid), performance.now()];
+  const rounds: number[] = [];
   for (let round = 0; round < ROUNDS; round += 1) {
+    const [beforeMs, sinceMs] = [cpuMs(manager.pid), performance.now()];
     const id = await createService(manager.api, 'one', 1);
     await nodes.assignedMs(id);
     await delay(CHANGE_MS);
     await manager.api.json('DELETE', `/services/${id}`);
     await delay(CHANGE_MS);
+    const restMs = (median(idleMs) * (performance.now() - sinceMs)) / 1_000;
+    rounds.push((cpuMs(manager.pid) - beforeMs - restMs) / 2);
   }
-  const restMs = ((idleMs.at(-1) ?? 0) * (performance.now() - sinceMs)) / 1_000;
-  changeMs.push((cpuMs(manager.pid) - beforeMs - restMs) / (2 * ROUNDS));
+  changeMs.push(median(rounds));
 }
