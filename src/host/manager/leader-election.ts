@@ -130,7 +130,7 @@ export class LeaderElection {
         roundTripOf,
         onPulse: () => {
           this.#setLost(false);
-          this.#candidacy.support();
+          this.#candidacy.recordPulse();
         },
         onSilent: (wasReachable) => this.#leaderSilent(wasReachable),
       });

@@ -8,7 +8,7 @@ import { SealedStore } from '../../store/sealed.ts';
 import { SqliteStore } from '../../store/sqlite.ts';
 
 /** One manager's place in the election. With a SQLite store, it always leads. */
-export type Candidacy = Pick<Leadership, 'state' | 'takeOver' | 'support' | 'resign' | 'close'>;
+export type Candidacy = Pick<Leadership, 'state' | 'takeOver' | 'recordPulse' | 'resign' | 'close'>;
 
 /** Open connection of one manager to the cluster store. */
 export interface ManagerState {
@@ -56,7 +56,7 @@ export function fileState(
       return {
         state,
         takeOver: async () => true,
-        support: () => {},
+        recordPulse: () => {},
         resign: async () => {},
         close: async () => {},
       };

@@ -100,7 +100,7 @@ export class Leadership {
    * Records that the followed leader has just shown that it is alive. It then keeps its place
    * without renewals, which a member with a stalled disk does not accept.
    */
-  support(): void {
+  recordPulse(): void {
     this.#checkAtMs = SYSTEM_CLOCK.nowMs() + TRUST_MS;
   }
 
@@ -177,7 +177,7 @@ export class Leadership {
     const state = this.#state;
     const isFollowed = (): boolean => state === this.#state && !this.#scope.isClosed;
     const isDue = (): boolean => isFollowed() && SYSTEM_CLOCK.nowMs() >= this.#checkAtMs;
-    this.support();
+    this.recordPulse();
     while (isFollowed()) {
       const isOver = isDue() && (await isAbandoned(this.#options.client, id).catch(() => false));
       if (isOver && isDue()) return this.#stand(term.revision);

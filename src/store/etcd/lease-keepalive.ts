@@ -19,7 +19,7 @@ const REVOKE_TIMEOUT_MS = 2_000;
 const STALL_MS_MAX = 15_000;
 /** TTL of the lease in etcd. A member whose disk stalls blocks renewals, but still ends leases. */
 const TTL_S = (STALL_MS_MAX + HOLD_MS) / 1_000;
-/** Timeout of the check whether etcd only stalls. It ends before the lease would expire. */
+/** Timeout of the check whether etcd only stalls. It ends before the holder would give up. */
 const CHECK_MS = 1_000;
 
 export interface KeepaliveOptions {

@@ -147,7 +147,7 @@ test('Leadership: a leader that is heard outlasts a time in which etcd takes no 
   candidates.add('a', clients[0], true);
   await candidates.hear(['a leads']);
   const b = candidates.add('b', clients[1]);
-  const pulse = setInterval(() => b.support(), 500);
+  const pulse = setInterval(() => b.recordPulse(), 500);
   await delay(8_000);
   clearInterval(pulse);
   t.same(candidates.said.all, ['a leads', 'b follows a']);
