@@ -90,9 +90,11 @@ export class IsolatedHost {
     const folder = join(lab.folder, `${host.name}-root`);
     mkdirSync(folder);
     const all = hierarchies();
-    const own = all.filter(({ type, path }) =>
-      layout === 'unified' ? type === 'cgroup2' : layout === 'native' || !/\/cpu\b/.test(path),
-    );
+    const own = {
+      native: all,
+      unified: all.filter(({ type }) => type === 'cgroup2'),
+      'no-cpu': all.filter(({ path }) => !/\/cpu\b/.test(path)),
+    }[layout];
     const roots = own.map(({ path }) => makeGroup(path, host.netns));
     for (const [file, weight] of Object.entries(CPU_WEIGHTS)) {
       for (const path of roots.map((root) => join(root, file)).filter(existsSync)) {
