@@ -51,13 +51,14 @@ export class NodeRecovery {
     return { description: describeRecovery(recovered.recovery), ...losses, ...advice };
   }
 
-  /** Announces the last cluster recovery by gossip again after the node restarts. */
+  /** Announces the last recovery once the node runs. Gossip may have brought it during the start. */
   resume(): void {
     const { followed } = this.watch;
     if (followed === undefined) return;
     const assigned = this.#deps.node()?.assignments;
     const isAssigned = assigned?.recovery?.id === followed.recovery.id;
     this.#announce(isAssigned ? { ...followed, managers: assigned.managers } : followed);
+    if (!isAssigned) void this.#switchManagers(followed);
   }
 
   /** Records the tasks that a recovered cluster lacks, before the node applies and stops them. */
@@ -99,7 +100,7 @@ export class NodeRecovery {
   }
 
   async #follow(side: RecoveredSide): Promise<void> {
-    const { scope, remember, checkManager, node } = this.#deps;
+    const { scope, remember, checkManager } = this.#deps;
     const { managers, recovery } = side;
     scope.log.warn(
       { managers },
@@ -108,11 +109,16 @@ export class NodeRecovery {
     this.#announce(side);
     void checkManager();
     await remember({ recovered: side, losses: {} });
+    await this.#switchManagers(side);
+  }
+
+  async #switchManagers(side: RecoveredSide): Promise<void> {
+    const node = this.#deps.node();
+    if (node === undefined) return;
     // The recovered cluster may use other gossip keys. Peers must learn of the recovery by gossip
     // before this node switches keys.
-    await node()?.peers.settled([]);
-    if (this.watch.followed === side && node()?.session.isOutdated === true)
-      node()?.leader.seek(managers);
+    await node.peers.settled([]);
+    if (this.watch.followed === side && node.session.isOutdated) node.leader.seek(side.managers);
   }
 
   #announce(side: RecoveredSide): void {
