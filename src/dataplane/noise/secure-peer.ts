@@ -68,9 +68,12 @@ export interface PeerDeps {
 interface Attempt {
   readonly handshake: InitiatorHandshake;
   readonly index: number;
+  /** Indexes of the initiations that this one repeats. BOUNDED by {@link REKEY_ATTEMPT_MS}. */
+  readonly earlier: readonly number[];
   /** Time at which this Noise handshake was first initiated, before any retries. */
   readonly startedAtMs: number;
-  readonly sentAtMs: number;
+  /** Time of the retry if packets wait for keys. */
+  readonly urgentAtMs: number;
   readonly retryAtMs: number;
 }
 
@@ -157,9 +160,7 @@ export class SecurePeer {
     if (attempt === undefined) return this.#initiate();
     const nowMs = this.#deps.clock.nowMs();
     const isEarly = nowMs - attempt.startedAtMs < REKEY_TIMEOUT_MS;
-    return isEarly && nowMs - attempt.sentAtMs >= URGENT_RETRY_MS
-      ? this.#retry(attempt, nowMs)
-      : [];
+    return isEarly && nowMs >= attempt.urgentAtMs ? this.#retry(attempt, nowMs) : [];
   }
 
   /** Repeats an unanswered initiation at once, because the path to the peer has changed. */
@@ -283,11 +284,15 @@ export class SecurePeer {
     from: Endpoint,
   ): SecureEffect[] {
     const attempt = this.#attempt;
+    const nowMs = this.#deps.clock.nowMs();
+    // The peer is slow. Each further retry would void the response that is on its way.
+    if (attempt?.earlier.includes(receiver))
+      this.#attempt = { ...attempt, urgentAtMs: nowMs + 2 * URGENT_RETRY_MS };
     if (attempt?.index !== receiver) return dropped('unknown-index');
     const finished = attempt.handshake.finish(noise);
     if (finished === undefined) return dropped('not-authentic');
-    const nowMs = this.#deps.clock.nowMs();
     this.#attempt = undefined; // The new session reuses the handshake's session index.
+    for (const index of attempt.earlier) this.#deps.releaseIndex(index);
     this.#newHandshakeAtMs = NEVER;
     const keypair = sessionOf(finished.keys, receiver, sender, true, nowMs);
     const effects = this.#ended(this.#keypairs.addInitiated(keypair));
@@ -333,19 +338,16 @@ export class SecurePeer {
     const nowMs = this.#deps.clock.nowMs();
     if (this.#attempt !== undefined) return [];
     if (nowMs - this.#lastHandshakeMs < REKEY_TIMEOUT_MS) return [];
-    return this.#sendInitiation(nowMs, nowMs);
+    return this.#sendInitiation(nowMs);
   }
 
   #retry(attempt: Attempt, nowMs: number): SecureEffect[] {
-    if (nowMs - attempt.startedAtMs < REKEY_ATTEMPT_MS) {
-      return this.#sendInitiation(attempt.startedAtMs, nowMs);
-    }
+    if (nowMs - attempt.startedAtMs < REKEY_ATTEMPT_MS) return this.#sendInitiation(nowMs);
     this.#abandon();
     return [{ kind: 'giveUp', peerId: this.spec.id }];
   }
 
-  #sendInitiation(startedAtMs: number, nowMs: number): SecureEffect[] {
-    this.#abandon();
+  #sendInitiation(nowMs: number): SecureEffect[] {
     const { identity, timestamp, newIndex } = this.#deps;
     const ephemeral = identity.crypto.generateKeyPair();
     const { publicKey } = this.spec;
@@ -355,8 +357,15 @@ export class SecurePeer {
     const bytes = encodeInitiation(index, handshake.message);
     this.#cookies.addMacs(bytes);
     this.#lastHandshakeMs = nowMs;
-    const retryAtMs = nowMs + REKEY_TIMEOUT_MS + this.#jitterMs();
-    this.#attempt = { handshake, index, startedAtMs, sentAtMs: nowMs, retryAtMs };
+    const before = this.#attempt;
+    this.#attempt = {
+      handshake,
+      index,
+      earlier: before === undefined ? [] : [...before.earlier, before.index],
+      startedAtMs: before?.startedAtMs ?? nowMs,
+      urgentAtMs: nowMs + URGENT_RETRY_MS,
+      retryAtMs: nowMs + REKEY_TIMEOUT_MS + this.#jitterMs(),
+    };
     return [{ kind: 'send', to: this.#endpoint, bytes }];
   }
 
@@ -366,7 +375,8 @@ export class SecurePeer {
 
   #abandon(): void {
     if (this.#attempt === undefined) return;
-    this.#deps.releaseIndex(this.#attempt.index);
+    for (const index of [...this.#attempt.earlier, this.#attempt.index])
+      this.#deps.releaseIndex(index);
     this.#attempt = undefined;
   }
 

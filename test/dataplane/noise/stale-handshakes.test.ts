@@ -87,3 +87,28 @@ for (const winsTie of [true, false]) {
     t.ok(sim.send(peer, own));
   });
 }
+
+for (const [lagMs, boundMs] of [
+  [1_200, 2_200],
+  [1_900, 2_900],
+  [2_500, 4_500],
+] as const) {
+  test(`a peer that needs ${lagMs} ms for each response is reached after ${boundMs} ms`, async (t) => {
+    const sim = new NoiseSim(2);
+    const [own, peer] = sim.nodes as [SimNode, SimNode];
+    const due = new Map<number, Uint8Array>();
+    sim.loses = (_from, _to, bytes) => {
+      if (bytes[0] === MESSAGE_INITIATION) due.set(sim.clock.nowMs() + lagMs, bytes);
+      return bytes[0] === MESSAGE_INITIATION;
+    };
+    while (!sim.send(own, peer) && sim.clock.nowMs() < 10_000) {
+      sim.deliver();
+      sim.advance(100);
+      const bytes = due.get(sim.clock.nowMs());
+      if (bytes !== undefined) sim.perform(peer, peer.channels.receive(own.endpoint, bytes));
+      sim.deliver();
+    }
+    t.equal(sim.clock.nowMs(), boundMs);
+    t.ok(sim.send(peer, own));
+  });
+}
