@@ -1,7 +1,10 @@
 /** Time of work and waiting from which one verdict follows. */
 const SAMPLE_US = 60_000;
-/** Ratio of waiting to working that shows a busy host. A thread's own clients cause about 1. */
-const WAIT_RATIO = 3;
+/**
+ * Ratio of waiting to working that shows a busy host. A thread's own clients cause 0.7 to 1.2. A
+ * workload that often waits for the disk raises that to at most 2.6.
+ */
+const WAIT_RATIO = 1.5;
 /** Validity of the verdict "busy". It doubles with each repetition, because a new sample costs a wait. */
 const HOLD_MS_MIN = 1_000;
 const HOLD_MS_MAX = 32_000;

@@ -18,7 +18,8 @@ class Thread {
 }
 
 test('a host is busy only if an ordinary thread mostly waits, for long enough', (t) => {
-  t.notOk(new Thread().pass(30, 60), 'its own clients');
+  t.notOk(new Thread().pass(30, 36), 'its own clients');
+  t.ok(new Thread().pass(30, 50), 'a workload that leaves the cores partly idle');
   t.notOk(new Thread().pass(10, 90, false), 'other real-time threads');
   const thread = new Thread();
   t.notOk(thread.pass(1, 30));
