@@ -39,7 +39,7 @@ const SUITES: readonly Suite[] = [
   {
     suffix: '-encrypted',
     ours: ENCRYPTED.auto,
-    peers: [KERNEL, ENCRYPTED.off],
+    peers: [KERNEL, withResolver(WIREGUARD), ENCRYPTED.off],
     measurements: [flood('udp'), flood('syn')],
   },
 ];
