@@ -28,7 +28,8 @@ const flags = readFlags({
 
 /** Prints a result in one write, so that concurrent runs do not mix their lines. */
 function print(history: readonly Event[], violations: readonly Violation[], evidence?: string) {
-  const details = violations.length === 0 ? [] : [explain(history, violations)];
+  const load = flags['busy-loops'] === '0' ? '' : ` --busy-loops ${flags['busy-loops']}`;
+  const details = violations.length === 0 ? [] : [explain(history, violations, load)];
   const place = evidence === undefined ? [] : [`History and logs: ${evidence}`];
   console.log([summarize(history, violations), ...details, ...place].join('\n'));
   process.exitCode = violations.length === 0 ? 0 : 1;
@@ -41,6 +42,7 @@ async function runInProcesses(seeds: readonly number[], seconds: number, jobs: n
   const work = async () => {
     for (let seed = waiting.shift(); seed !== undefined; seed = waiting.shift()) {
       const args = [import.meta.filename, '--seeds', `${seed}`, '--seconds', `${seconds}`];
+      args.push('--busy-loops', flags['busy-loops']);
       if (flags.keep) args.push('--keep');
       if (flags.sites) args.push('--sites');
       const [status] = await once(spawn(process.execPath, args, { stdio: 'inherit' }), 'exit');
@@ -64,10 +66,10 @@ if (flags.judge !== undefined) {
     countOf('busy-loops', flags['busy-loops'], 0),
   ];
   if (!canMakeLab()) refuse('Cannot start a fault run: expected root');
-  for (let loop = 0; loop < loops; loop++)
-    spawn('sh', ['-c', BUSY_LOOP], { stdio: 'ignore', detached: true }).unref();
   if (seeds.length > 1) await runInProcesses(seeds, seconds, jobs);
   else {
+    for (let loop = 0; loop < loops; loop++)
+      spawn('sh', ['-c', BUSY_LOOP], { stdio: 'ignore', detached: true }).unref();
     const plan = drawPlan(seeds[0]!, seconds, flags.sites);
     const { history, violations, evidence } = await run(plan, flags.keep);
     print(history, violations, evidence);

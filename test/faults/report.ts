@@ -40,7 +40,11 @@ export function summarize(history: readonly Event[], violations: readonly Violat
 }
 
 /** Returns each broken guarantee with its part of the history, and the command that repeats the run. */
-export function explain(history: readonly Event[], violations: readonly Violation[]): string {
+export function explain(
+  history: readonly Event[],
+  violations: readonly Violation[],
+  moreFlags = '',
+): string {
   const timeline = new Timeline(history);
   const { seed, seconds } = timeline.plan;
   const steps = [...timeline.operations, ...eventsOf(history, 'fault')];
@@ -61,7 +65,7 @@ export function explain(history: readonly Event[], violations: readonly Violatio
   });
   const layout = hasSites(timeline.plan) ? 'faults --sites' : 'faults';
   const suite = timeline.plan.isSimulated ? 'simulation' : layout;
-  const command = `npm test -- --suite ${suite} --seeds ${seed} --seconds ${seconds}`;
+  const command = `npm test -- --suite ${suite} --seeds ${seed} --seconds ${seconds}${moreFlags}`;
   // A plan without a duration has steps that no seed draws.
   return [...lines, ...(seconds > 0 ? [`Repeat: ${command}`] : [])].join('\n');
 }
