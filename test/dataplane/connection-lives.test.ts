@@ -154,6 +154,29 @@ forEachKind('one side alone does not resume a closed connection', (t, clients) =
   t.same(usedSlots(clients.table), []);
 });
 
+for (const [order, segments] of [
+  ['one after the other', ['client FIN', 'server ACK', 'server FIN', 'client ACK']],
+  ['at the same time', ['client FIN', 'server FIN', 'server ACK', 'client ACK']],
+] as const) {
+  forEachKind(`a connection stays closed if its FINs succeed late, ${order}`, (t, clients) => {
+    clients.connect();
+    for (const pauseMs of [6_400, 6_400]) {
+      clients.request(FIN);
+      clients.reply(FIN);
+      clients.wait(pauseMs);
+    }
+    for (const segment of segments) {
+      const flags = segment.endsWith('FIN') ? FIN : TCP_ACK;
+      if (segment.startsWith('client')) t.equal(clients.request(flags), 'port bob');
+      else t.equal(clients.reply(flags), clients.kind.back);
+    }
+    t.same(clients.open, []);
+    clients.hasEvents(t, ['open', 'fin']);
+    clients.wait(121_000);
+    t.same(usedSlots(clients.table), []);
+  });
+}
+
 forEachKind('a SYN replaces an open connection only after the SYN-ACK', (t, clients) => {
   clients.connect();
   clients.wait(1_000);

@@ -342,7 +342,9 @@ export class ConnectionWriter {
     else if (!isClosing(status)) {
       if (!isFromClient) this.renew(slot, 0);
     } else if ((tcpFlags & TCP_FIN) !== 0) {
-      table.setStatus(slot, status | (isFromClient ? CLIENT_FIN : SERVER_FIN));
+      // The end is still under way, so the acknowledgment of this FIN does not contradict it.
+      this.#records.set(slot, CLOSED_AT, table.nowTicks);
+      table.setStatus(slot, (status & ~IS_DOUBTED) | (isFromClient ? CLIENT_FIN : SERVER_FIN));
     } else if ((tcpFlags & TCP_SYN) === 0 && this.closedTicks(slot) >= BRIEF_TICKS) {
       const first = isFromClient ? 0 : IS_SERVER_FIRST;
       const other = first ^ IS_SERVER_FIRST;
