@@ -98,7 +98,7 @@ export class Governor {
     this.#budget ??= new CpuBudget(this.#allowance, nowMs, usedUs);
     const isHostBusy =
       this.#waitedUs === undefined ||
-      this.#contention.update(nowMs, usedUs, this.#waitedUs(), wasOrdinary);
+      this.#contention.update(nowMs, usedUs, this.#waitedUs(), earnedUs, wasOrdinary);
     const isWithin = this.#budget.update(nowMs, usedUs, earnedUs, isHostBusy);
     this.#isBatching = this.#allowance.batches === true && isWithin && isHeavy;
     if (isWithin !== this.#isPromoted) this.#set(isWithin);
