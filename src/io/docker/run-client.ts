@@ -29,6 +29,8 @@ const PROGRESS_CHARS_MAX = 1_048_576;
 
 /** First API version that accepts several networks in `POST /containers/create`. */
 const ALL_NETWORKS_API_VERSION = '1.44';
+/** First API version (Docker 23) that follows a log through a rotation without repeats. */
+const EXACT_FOLLOW_API_VERSION = '1.42';
 
 export interface ListedRun {
   readonly id: string;
@@ -135,6 +137,11 @@ export class RunClient {
   /** Checks whether a container can be created on several networks, each with its own MAC. */
   async takesAllNetworks(): Promise<boolean> {
     return isApiVersion(await this.#client.apiVersion(), ALL_NETWORKS_API_VERSION);
+  }
+
+  /** Checks whether a followed log can repeat entries after a rotation. */
+  async replaysLogs(): Promise<boolean> {
+    return !isApiVersion(await this.#client.apiVersion(), EXACT_FOLLOW_API_VERSION);
   }
 
   /** Creates a container and returns its ID. */

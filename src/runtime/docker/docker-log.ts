@@ -1,6 +1,7 @@
 import { byteLines } from '../../io/byte-lines.ts';
 import { FrameSplitter, frameText, STDERR, SYSTEM } from '../../protocol/docker/docker-frames.ts';
 import type { LogRecord } from '../task-runtime.ts';
+import { LogReplay } from './log-replay.ts';
 
 /** Maximum length of a terminal's line. Docker splits lines at 16 KiB, but some log drivers do not. */
 const LINE_BYTES_MAX = 1_048_576;
@@ -10,16 +11,28 @@ const LINE_BYTES_MAX = 1_048_576;
  *
  * @param bytes - Log stream from the Docker Engine, with timestamps. The stream consists of frames
  *   unless the container has a TTY (Docker API, `ContainerAttach`: stream format).
+ * @param mayReplay - True if the engine can send entries twice, which are then dropped.
  * @throws {Error} if the framing is invalid, or if the engine sends an error frame
  */
 export async function* logRecords(
   bytes: AsyncIterable<Uint8Array>,
   { tty }: { readonly tty: boolean },
+  mayReplay = false,
 ): AsyncGenerator<LogRecord, void, undefined> {
   const pieces = tty ? lines(bytes) : frames(bytes);
+  const replays = { stdout: new LogReplay(), stderr: new LogReplay() };
+  // Nanoseconds since 1970 do not fit into a number.
+  let originMs: number | undefined;
   for await (const { stream, text } of pieces) {
     const record = recordOf(stream, text, tty ? '\r\n' : '\n');
-    if (record !== undefined) yield record;
+    if (record === undefined) continue;
+    if (mayReplay) {
+      originMs ??= record.timestampMs;
+      const restNs = Number(/^[^ .]+\.\d{3}(\d{6})/.exec(text)?.[1] ?? 0);
+      const stampNs = (record.timestampMs - originMs) * 1e6 + restNs;
+      if (replays[stream].repeats(stampNs, record.line, record.partial)) continue;
+    }
+    yield record;
   }
 }
 

@@ -263,7 +263,8 @@ export class DockerRuntime implements TaskRuntime {
       const state = await client.inspect(containerId);
       if (state === undefined) return;
       const query = { follow, ...(tail === undefined ? {} : { tail }) };
-      yield* logRecords(await client.logs(containerId, query, signal), state);
+      const mayReplay = follow && (await client.replaysLogs());
+      yield* logRecords(await client.logs(containerId, query, signal), state, mayReplay);
     } catch (error) {
       if (signal.aborted) return;
       if (!(error instanceof EngineRefusal)) throw error;

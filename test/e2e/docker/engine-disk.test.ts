@@ -124,7 +124,8 @@ async function checkLogs(t: Test, { agent, engine }: EngineHost) {
   };
   // JSON takes six bytes for each `<`, so these 2 MB exceed one file of the log.
   const flood = `for i in $(seq 200); do echo "$i ${'<'.repeat(10_000)}"; done`;
-  const script = `echo 0; until [ -e /go ]; do sleep 0.1; done; ${flood}; exec sleep 600`;
+  const wait = (file: string) => `until [ -e ${file} ]; do sleep 0.1; done`;
+  const script = `echo 0; ${wait('/go')}; ${flood}; ${wait('/end')}; echo 201 end; exec sleep 600`;
   const { Id, LogPath, HostConfig } = await start('loud', script);
   t.same(HostConfig.LogConfig, {
     Type: 'json-file',
@@ -134,10 +135,13 @@ async function checkLogs(t: Test, { agent, engine }: EngineHost) {
   t.teardown(() => follower.kill());
   const lines = new Lines(follower);
   const followed = [await lines.next()];
-  await engine.runScripts(Id, [': >/go']);
-  while (!followed.at(-1)?.startsWith('200 ')) followed.push(await lines.next());
+  // Docker before 23 repeats the new file once the follower has reached its end.
+  for (const [file, last] of Object.entries({ '/go': '200 ', '/end': '201 ' })) {
+    await engine.runScripts(Id, [`: >${file}`]);
+    while (!followed.at(-1)?.startsWith(last)) followed.push(await lines.next());
+  }
   const numbers = (texts: string[]) => texts.map((text) => Number.parseInt(text, 10));
-  const all = [...Array(201).keys()];
+  const all = [...Array(202).keys()];
   t.ok(existsSync(`${LogPath}.1`), 'the log has rotated');
   t.same(numbers(followed), all);
   const { stdout } = await agent.weft('service', 'logs', '--raw', '--tail=80', 'loud');

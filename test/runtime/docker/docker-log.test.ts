@@ -22,9 +22,14 @@ async function* cut(bytes: Uint8Array, sizes: readonly number[]): AsyncGenerator
   yield bytes.subarray(at);
 }
 
-async function read(bytes: Uint8Array, tty = false, sizes: readonly number[] = []) {
+async function read(
+  bytes: Uint8Array,
+  tty = false,
+  sizes: readonly number[] = [],
+  replays = false,
+) {
   const records = [];
-  for await (const record of logRecords(cut(bytes, sizes), { tty })) records.push(record);
+  for await (const record of logRecords(cut(bytes, sizes), { tty }, replays)) records.push(record);
   return records;
 }
 
@@ -84,4 +89,38 @@ test('the Docker log reader yields the same records for any chunking of the stre
       return JSON.stringify(records) === JSON.stringify(expected);
     }),
   );
+});
+
+/** Returns a log entry `nanoseconds` after a whole second. */
+function entry(nanoseconds: number, text: string, kind = 1): Buffer {
+  return frame(kind, `2026-01-02T03:04:05.${String(nanoseconds).padStart(9, '0')}Z ${text}`);
+}
+
+test('the Docker log reader drops the replay of a rotated file, wherever it begins and ends', async (t) => {
+  const entries = [
+    entry(1, 'same\n'),
+    entry(2, 'same\n'),
+    entry(1, 'late\n', 2),
+    [entry(3, 'long'), entry(3, 'long'), entry(3, 'line\n')],
+    entry(2_000_001, 'same\n'),
+  ].flat();
+  const expected = await read(Buffer.concat(entries));
+  for (const [first, ends] of [
+    [0, [1, 2, 3, 4, 5, 6, 7]],
+    [2, [3, 7]],
+    [3, [6, 7]],
+    [4, [7]],
+    [6, [7]],
+  ] as const) {
+    for (const end of ends) {
+      const sent = Buffer.concat([...entries.slice(0, end), ...entries.slice(first)]);
+      t.same(await read(sent, false, [], true), expected, `entries ${first} to ${end}`);
+    }
+  }
+});
+
+test('the Docker log reader takes no step of the clock and no shared timestamp for a replay', async (t) => {
+  const stamps = [50, 60, 10, 20, 50, 60];
+  const lines = [...stamps.map((stamp) => entry(stamp, 'same\n')), entry(60, 'other\n')];
+  t.equal((await read(Buffer.concat(lines), false, [], true)).length, lines.length);
 });
