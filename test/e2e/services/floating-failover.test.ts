@@ -1,3 +1,4 @@
+import { setTimeout as sleep } from 'node:timers/promises';
 import { type Test, test } from 'tap';
 import { rankNodes } from '../../../src/features/addresses/node/address-offers.ts';
 import { eventually } from '../../support/lab/cluster.ts';
@@ -15,6 +16,8 @@ import { ECHO_PORT, HTTP_PORT, SERVER_COMMAND, TestClient } from '../../support/
 import { takeCluster } from '../../support/lab/shared-cluster.ts';
 
 const IPERF_PORT = 5201;
+/** Length of an outage that outlasts a new holder's first rounds of probes. */
+const OUTAGE_MS = 5_000;
 
 test('floating addresses', { skip: !canMakeLab() && 'needs root' }, async (t) => {
   const { lab, manager, agents, outside } = await takeCluster(t, { hosts: 3 });
@@ -209,6 +212,34 @@ test('floating addresses', { skip: !canMakeLab() && 'needs root' }, async (t) =>
     await admitsHandshakes(manager);
     for (const { stdout } of await replies) t.match(stdout, /"task":"web\./);
     unpin();
+  });
+
+  await t.test('idle connections follow an address through a restart of all agents', async (t) => {
+    const addresses = floatingAddresses(outside, 102);
+    const backend = workers.find((agent) => agent !== holder)!;
+    await manager.weft(
+      ...['service', 'create', '--runtime', 'process', '--name', 'late', '--network', 'front'],
+      ...['--constraint', `node.hostname==${backend.host.name}`, '-p', `10:${ECHO_PORT}`],
+      ...SERVER_COMMAND,
+    );
+    await label(manager, 'no');
+    for (const address of addresses) await holderAmong([holder], address);
+    await label(manager, 'yes');
+    for (const address of addresses) {
+      await client.open(`late ${address}`, address, 10);
+      await client.say(`late ${address}`, 'before');
+    }
+    await Promise.all(agents.map((agent) => agent.kill()));
+    // The manager never sees the former holder's claim, and the task's node cannot answer yet.
+    await manager.start();
+    for (const address of addresses) await holderAmong([manager], address);
+    await sleep(OUTAGE_MS);
+    await backend.start();
+    // Only the new holder's probes make these clients send.
+    await tracks(manager, 'ESTABLISHED', [10], 2);
+    for (const address of addresses)
+      t.match(await client.say(`late ${address}`, 'after'), / after$/);
+    await holder.start();
   });
 
   await t.test('an address leaves a holder that cannot serve its second link', async (t) => {

@@ -4,8 +4,10 @@ import { AddressOffers, LINKS_MAX, type Lineup, type Offer, TERM_MAX } from './a
 import type { Place } from './address-places.ts';
 import { type Frame, FrameSchedule } from './frame-schedule.ts';
 import { type LinkQuery, LinkWatch } from './link-watch.ts';
-import { type Check, PeerLiveness } from './peer-liveness.ts';
+import { type Check, PeerLiveness, TICK_MS } from './peer-liveness.ts';
 
+/** Time for which a new holder waits for the backends' nodes, like connections to a silent node. */
+export const RECOVERY_MS = 60_000;
 /** Minimum number of ticks in which no other host may present an address that counts as free. */
 const QUIET_TICKS = 4;
 /** Number of ticks that each standby gets to take an unclaimed address, before the next one may. */
@@ -18,6 +20,10 @@ const HANDOVER_TICKS = 8;
 const REFRESH_TICKS = 120;
 /** Minimum interval between two defenses of an address (RFC 5227 section 2.4: 10 s). */
 const DEFEND_TICKS = 40;
+/** Number of ticks within which a holder has recovered the connections of its predecessors. */
+const RECOVERY_TICKS = RECOVERY_MS / TICK_MS;
+/** Maximum number of nodes to suspect of an unseen hold. A holder is one of the first live nodes. */
+const SUSPECTS_MAX = 8;
 /** Maximum number of workers among the witnesses of a roll call. */
 const WORKER_WITNESSES_MAX = 7;
 
@@ -33,8 +39,13 @@ export type ElectionEffect =
   | ({ readonly kind: 'check' } & Check)
   | ({ readonly kind: 'query' } & LinkQuery)
   | Frame
-  /** Start of this node's hold. `from` lists the nodes through which connections may still run. */
-  | { readonly kind: 'acquired'; readonly address: string; readonly from: readonly string[] }
+  /** Start of this node's hold. Connections may still run through `from` and `suspects`. */
+  | {
+      readonly kind: 'acquired';
+      readonly address: string;
+      readonly from: readonly string[];
+      readonly suspects: readonly string[];
+    }
   /** Report that the nodes in `from` may have served an address during this node's hold. */
   | { readonly kind: 'regained'; readonly address: string; readonly from: readonly string[] }
   | { readonly kind: 'released'; readonly address: string; readonly reason: ReleaseReason }
@@ -60,6 +71,8 @@ interface Seat {
   lastHolders: readonly string[];
   /** Last time at which another node claimed the address. */
   claimedAt: number;
+  /** Time since which this node has seen the last holders, and no others, without a gap. */
+  steadySince: number;
   /** Holder that took the address from this node, and has not answered a check since. */
   yieldedTo?: string | undefined;
   /** Start of the wait for a successor as the holder, or of the probes as a standby. */
@@ -130,6 +143,7 @@ export class AddressElection {
       this.#seats.set(address, {
         lastTerm: 0,
         lastHolders: [],
+        steadySince: this.#now,
         announcedAt: 0,
         surroundings: '',
         ...never,
@@ -272,6 +286,8 @@ export class AddressElection {
       const lineup = this.offers.lineup(address);
       const rivals = this.#rivals(address);
       seat.lastTerm = Math.max(seat.lastTerm, ...lineup.claims.map(({ term }) => term));
+      const isNew = rivals.length > 0 && rivals.join() !== seat.lastHolders.join();
+      if (isNew || this.#now - seat.claimedAt >= QUIET_TICKS) seat.steadySince = this.#now;
       if (rivals.length > 0) Object.assign(seat, { lastHolders: rivals, claimedAt: this.#now });
       // The offer of a subnet also covers a new address, for which this host cannot probe yet.
       const isReady = this.#local.places.has(address) && lineup.standbys.includes(this.#self);
@@ -358,7 +374,18 @@ export class AddressElection {
     const { device = '' } = this.#local.places.get(address) ?? {};
     if (seat.lastHolders.length > 0) this.#send(this.#frames.announceMove(address, device));
     else this.#frames.announce(address);
-    this.#effects.push({ kind: 'acquired', address, from: seat.lastHolders });
+    const suspects = this.#suspects(address, seat);
+    this.#effects.push({ kind: 'acquired', address, from: seat.lastHolders, suspects });
+  }
+
+  /**
+   * Lists further nodes that may have held an address. This node may have missed a hold during its
+   * restart or isolation, and a short hold may have left connections with the holder before.
+   */
+  #suspects(address: string, { steadySince, lastHolders }: Seat): string[] {
+    if (this.#now - steadySince >= RECOVERY_TICKS) return [];
+    const isOther = (node: string): boolean => node !== this.#self && !lastHolders.includes(node);
+    return this.offers.ranked(address).filter(isOther).slice(0, SUSPECTS_MAX);
   }
 
   /** Announces a held address again after `delayTicks`, with a repair of the connections. */

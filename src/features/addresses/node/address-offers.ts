@@ -102,9 +102,13 @@ export class AddressOffers {
     return lineup;
   }
 
-  /** Checks whether the manager allows a node to hold an address. */
+  /** Lists the nodes that the manager allows to hold an address, the preferred node first. */
+  ranked(address: string): readonly string[] {
+    return this.#ranked.get(address) ?? [];
+  }
+
   allows(node: string, address: string): boolean {
-    return this.#ranked.get(address)?.includes(node) === true;
+    return this.ranked(address).includes(node);
   }
 
   /** Lists the nodes that offer the link of an address, whether or not they may hold the address. */
@@ -133,7 +137,7 @@ export class AddressOffers {
   }
 
   #findLineup(address: string): Lineup {
-    const ranked = this.#ranked.get(address) ?? [];
+    const ranked = this.ranked(address);
     const isOnLink = this.#linkTest(address);
     const claims: Claim[] = [];
     for (const [node, offer] of this.#offers) {

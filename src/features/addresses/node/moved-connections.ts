@@ -40,12 +40,15 @@ import type { Flow } from '../../../routing-mesh/flow.ts';
 import type { FlowRecord } from '../../../routing-mesh/flow-listing.ts';
 import type { FlowReader } from '../../../routing-mesh/flow-reader.ts';
 import { TCP_RESET_FRAME_BYTES_MAX, writeEmptySegment } from '../../../routing-mesh/replies.ts';
+import { RECOVERY_MS } from './address-election.ts';
 import { HandshakeGate } from './handshake-gate.ts';
-import { type ProbeBudget, ProbePacer } from './probe-pacer.ts';
+import { ProbePacer } from './probe-pacer.ts';
 import { sendIpPackets } from './raw-ip.ts';
 
 /** Pauses before the rounds of probes. Linux answers one such probe per 500 ms and connection. */
 const PAUSES_MS = [0, 600, 1_200, 2_400];
+/** Pause before a further round, for the nodes that have missed one. */
+const LATE_PAUSE_MS = 1_000;
 /** Maximum number of probes in all rounds of one takeover. */
 const PROBES_MAX = 131_072;
 /** Time for which an earlier holder keeps its flows, while the new holder's rounds run. */
@@ -94,8 +97,8 @@ interface Probe {
 export class MovedConnections {
   readonly #deps: MovedConnectionsDeps;
   readonly #pacer: ProbePacer<Probe>;
-  /** Budget of the latest running recovery, by address. Earlier ones leave the address to it. */
-  readonly #latest = new Map<string, ProbeBudget>();
+  /** Latest running recovery, by address. Earlier ones leave the address and their nodes to it. */
+  readonly #latest = new Map<string, { readonly via: readonly string[] }>();
   /** Deleted entries of queued SYNs, until their address has a holder. BOUNDED by the conntrack table. */
   #queued = new Map<Ip, TrackedConnection[]>();
   readonly #gate: HandshakeGate;
@@ -128,23 +131,35 @@ export class MovedConnections {
     void this.#gate.admit(addresses);
     // Conntrack entries from an earlier hold have outdated sequence numbers.
     const earlier = (await relaxTcpFlows(new Set(addresses.map(parseIp))).catch(failed)) ?? [];
-    if (this.#vtepsOf(from).length === 0) return;
+    const unfinished = addresses.flatMap((address) => this.#latest.get(address)?.via ?? []);
+    const run = { via: [...new Set([...from, ...unfinished])] };
+    if (this.#vtepsOf(run.via).length === 0) return;
     const budget = { left: PROBES_MAX };
-    for (const address of addresses) this.#latest.set(address, budget);
-    const own = (): string[] => addresses.filter((address) => this.#latest.get(address) === budget);
+    for (const address of addresses) this.#latest.set(address, run);
+    const own = (): string[] => addresses.filter((address) => this.#latest.get(address) === run);
     const held = (): string[] => own().filter(this.#deps.holds);
     const probe = (ends: Iterable<FlowEnds>): Promise<void> =>
       this.#pacer.send(probesOf(ends), budget);
-    for (const pauseMs of PAUSES_MS) {
-      await scope.pause(pauseMs);
-      if (signal.aborted) return;
-      await this.#askBackends(held(), from, probe).catch(failed);
-      if (budget.left > 0) continue;
-      log.warn({ addresses, probes: PROBES_MAX }, 'too many moved connections to probe');
-      break;
-    }
+    const answers = new Map<string, number>(); // The map is BOUNDED by the nodes.
+    const isDue = (node: string): boolean => (answers.get(node) ?? 0) < PAUSES_MS.length;
+    const take = (ends: Iterable<FlowEnds>, node: string): Promise<void> => {
+      answers.set(node, (answers.get(node) ?? 0) + 1);
+      return probe(ends);
+    };
+    const goesOn = (): boolean => !signal.aborted && budget.left > 0 && held().length > 0;
+    const round = async (pauseMs: number): Promise<void> => {
+      if (goesOn()) await scope.pause(pauseMs);
+      if (goesOn()) await this.#askBackends(held(), run.via, take, isDue).catch(failed);
+    };
+    const endMs = scope.clock.nowMs() + RECOVERY_MS;
+    for (const pauseMs of PAUSES_MS) await round(pauseMs);
+    if (signal.aborted) return;
     // Connections of an earlier hold may have ended elsewhere. A probe then draws a reset.
     await this.#doubtful(earlier, held()).then(probe).catch(failed);
+    // After an outage, a backend's agent may start later, and gossip may name the backend later.
+    while (goesOn() && scope.clock.nowMs() < endMs) await round(LATE_PAUSE_MS);
+    if (budget.left === 0)
+      log.warn({ addresses, probes: PROBES_MAX }, 'too many moved connections to probe');
     for (const address of own()) this.#latest.delete(address);
   }
 
@@ -246,17 +261,18 @@ export class MovedConnections {
   async #askBackends(
     addresses: readonly string[],
     via: readonly string[],
-    take: (connections: Iterable<FlowEnds>) => Promise<void> | void,
+    take: (connections: Iterable<FlowEnds>, node: string) => Promise<void> | void,
+    isDue: (node: string) => boolean = () => true,
   ): Promise<void> {
     const { queries, scope } = this.#deps;
     const { nodes, fronts } = this.#backendsOf(addresses);
     const body = { vteps: this.#vtepsOf(via) };
     const options = { body, timeoutMs: QUERY_TIMEOUT_MS, signal: scope.signal };
-    await mapConcurrently([...nodes], QUERIES_MAX, async (node) => {
+    await mapConcurrently([...nodes].filter(isDue), QUERIES_MAX, async (node) => {
       const connections = await queries
         .json(node, FLOATING_QUERIES.connections, options)
-        .catch(() => []); // The node may be the failed holder, or too old.
-      await take(endsOf(connections, fronts));
+        .catch(() => undefined); // The node may be away, or too old.
+      if (connections !== undefined) await take(endsOf(connections, fronts), node);
     });
   }
 

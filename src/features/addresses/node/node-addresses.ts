@@ -297,7 +297,7 @@ export class NodeAddresses {
     if (moved.length === 0) return;
     void this.#connections.recover(
       moved.map(({ address }) => address),
-      moved.flatMap(({ from }) => from),
+      [...moved.flatMap(({ from }) => from), ...acquired.flatMap(({ suspects }) => suspects)],
     );
   }
 }

@@ -1,5 +1,8 @@
 import { test } from 'tap';
-import { AddressElection } from '../../../../src/features/addresses/node/address-election.ts';
+import {
+  AddressElection,
+  RECOVERY_MS,
+} from '../../../../src/features/addresses/node/address-election.ts';
 import {
   AddressOffers,
   rankNodes,
@@ -104,6 +107,32 @@ test('a holder whose clients return from another node repairs their connections'
       t.notOk(sim.outdated.has(`${ADDRESS} ${holder}`), `${name} of ${ticks} ticks`);
     }
   }
+});
+
+test('a new holder suspects other nodes, unless it has watched a long hold', async (t) => {
+  const long = RECOVERY_MS / TICK_MS;
+  const suspectsAfter = (fault: (sim: AddressSim) => void): readonly string[] | undefined => {
+    const sim = started();
+    sim.run(long);
+    fault(sim);
+    sim.run(SETTLED);
+    return sim.suspects;
+  };
+  t.strictSame(
+    suspectsAfter((sim) => stop(sim, FIRST)),
+    [],
+  );
+  const restart = (sim: AddressSim) => {
+    stop(sim, FIRST);
+    for (const id of [SECOND, THIRD, FOURTH]) sim.restart(id);
+  };
+  t.strictSame(suspectsAfter(restart), [FIRST, THIRD, FOURTH]);
+  const shortHold = (sim: AddressSim) => {
+    stop(sim, FIRST);
+    sim.run(SETTLED);
+    stop(sim, SECOND);
+  };
+  t.strictSame(suspectsAfter(shortHold), [FIRST, FOURTH]);
 });
 
 test('a drain or a stop leaves no tick without a holder', async (t) => {
@@ -264,7 +293,7 @@ test('a node takes a new address only after its own link is ready', async (t) =>
   const effects = Array.from({ length: SETTLED }, () => election.tick()).flat();
   t.strictSame(
     effects.filter(({ kind }) => kind === 'acquired'),
-    [{ kind: 'acquired', address: ADDRESS, from: [] }],
+    [{ kind: 'acquired', address: ADDRESS, from: [], suspects: [] }],
   );
 });
 

@@ -80,6 +80,8 @@ export class AddressSim {
   isolatesPorts = false;
   /** True if a client on link 0 asks once a second for each address that does not answer. */
   hasClient = false;
+  /** Nodes that the latest holder has suspected of an unseen hold. */
+  suspects: readonly string[] | undefined;
   moves = 0;
   checks = 0;
   readonly #random;
@@ -269,6 +271,7 @@ export class AddressSim {
       if (effect.kind === 'acquired' || effect.kind === 'regained') {
         this.outdated.delete(`${effect.address} ${node.id}`);
       }
+      if (effect.kind === 'acquired') this.suspects = effect.suspects;
       if (effect.kind === 'offer') node.offer = effect.offer;
       else if (effect.kind === 'acquired') this.moves += 1;
       else if (effect.kind === 'contested') this.reporters.add(node.id);
