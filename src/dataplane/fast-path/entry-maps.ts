@@ -49,12 +49,16 @@ export function joinEntries({ capacity, indexAddress, entriesAddress }: EntryPla
   return new EntryTable({ capacity, index, entries });
 }
 
-/** Returns the previous agent's map with this name, or creates one and keeps it for the next agent. */
-export function openMap(store: MapStore | undefined, name: string, create: () => number): number {
-  const kept = store?.take(`bpf map ${name}`);
+/** Returns the previous agent's object with this name, or creates one and keeps it for the next agent. */
+export function openKept(store: MapStore | undefined, name: string, create: () => number): number {
+  const kept = store?.take(name);
   const fd = kept ?? create();
-  if (kept === undefined) store?.keep(`bpf map ${name}`, fd);
+  if (kept === undefined) store?.keep(name, fd);
   return fd;
+}
+
+export function openMap(store: MapStore | undefined, name: string, create: () => number): number {
+  return openKept(store, `bpf map ${name}`, create);
 }
 
 /**

@@ -1,3 +1,4 @@
+import { hash } from 'node:crypto';
 import { release } from 'node:os';
 import { operationFailed } from '../../core/coded-error.ts';
 import { type Ip, ipWords } from '../../core/net/ip.ts';
@@ -6,6 +7,7 @@ import {
   BPF_F_NO_PREALLOC,
   createMap,
   deleteElement,
+  idOfMap,
   keysOf,
   loadProgram,
   type MapDefinition,
@@ -18,7 +20,7 @@ import { recordsFormat } from '../capture/capture-memory.ts';
 import { clearOldEntries } from '../release-da68d879-tables.ts';
 import { BYTECODE, LAYOUT } from './bpf/bytecode.ts';
 import { recordSlots } from './bpf/record-rings.ts';
-import { EntryMaps, type MapStore, openMap } from './entry-maps.ts';
+import { EntryMaps, type MapStore, openKept, openMap } from './entry-maps.ts';
 
 /** Name of a BPF program. programs.bpf.c describes where each program runs. */
 export type ProgramName = keyof typeof BYTECODE;
@@ -80,7 +82,7 @@ export class FastPathPrograms {
   /**
    * Loads the programs. Reuses the maps of the previous agent, whose attached programs share them.
    *
-   * @param store - Store that keeps the maps for the next agent.
+   * @param store - Store that keeps the maps and programs for the next agent.
    * @throws {Error} if the kernel refuses a map or a program; the message says why
    */
   static load(store: MapStore | undefined, options: ProgramOptions = {}): FastPathPrograms {
@@ -94,7 +96,7 @@ export class FastPathPrograms {
       programs = new FastPathPrograms(new EntryMaps(store, maxConnections), isDirect);
       for (const name of Object.keys(MAPS) as MapName[])
         programs.#openMap(name, store, recorderBytes);
-      for (const name of Object.keys(BYTECODE) as ProgramName[]) programs.#loadProgram(name);
+      for (const name of Object.keys(BYTECODE) as ProgramName[]) programs.#openProgram(name, store);
       return programs;
     } catch (error) {
       // The previous agent's programs stay attached, and nobody would update their entries.
@@ -167,17 +169,16 @@ export class FastPathPrograms {
     this.#fds.set(name, openMap(store, `${name}, ${format}`, create));
   }
 
-  #loadProgram(name: ProgramName): void {
-    const { code, maps } = BYTECODE[name];
-    const fd = loadProgram({
-      name,
-      code: Buffer.from(code, 'base64'),
-      license: LICENSE,
-      maps: maps.map(([offset, map]) => [
-        offset,
-        map === 'lines' || map === 'chunks' ? this.entries.fds[map] : this.#fdOf(map),
-      ]),
-    });
-    this.#fds.set(name, fd);
+  /** Reuses a program with the same code and maps, because packets wait while the kernel verifies one. */
+  #openProgram(name: ProgramName, store: MapStore | undefined): void {
+    const { code } = BYTECODE[name];
+    const maps = BYTECODE[name].maps.map(([offset, map]): [number, number] => [
+      offset,
+      map === 'lines' || map === 'chunks' ? this.entries.fds[map] : this.#fdOf(map),
+    ]);
+    const digest = hash('sha256', [code, ...maps.map(([, fd]) => idOfMap(fd))].join());
+    const load = (): number =>
+      loadProgram({ name, code: Buffer.from(code, 'base64'), license: LICENSE, maps });
+    this.#fds.set(name, openKept(store, `bpf program ${name}, ${digest}`, load));
   }
 }

@@ -7,6 +7,7 @@ const BPF_MAP_UPDATE_ELEM = 2;
 const BPF_MAP_DELETE_ELEM = 3;
 const BPF_MAP_GET_NEXT_KEY = 4;
 const BPF_PROG_LOAD = 5;
+const BPF_OBJ_GET_INFO_BY_FD = 15;
 const BPF_PROG_TYPE_SCHED_CLS = 3;
 const BPF_PSEUDO_MAP_FD = 1;
 const MAP_TYPES = { hash: 1, array: 2, 'per-cpu-array': 6, 'array-of-maps': 12 } as const;
@@ -108,6 +109,14 @@ export function createMap(map: MapDefinition): number {
     .numbers(0, MAP_TYPES[type], keyBytes, valueBytes, elements, flags, inner)
     .name(28, name);
   return check(attributes.call(BPF_MAP_CREATE), 'bpf', `create the BPF map ${name}`);
+}
+
+/** Returns the kernel's ID of a map, which no other map has while this one exists. */
+export function idOfMap(map: number): number {
+  const info = Buffer.alloc(8); // `struct bpf_map_info` begins with the type and the ID.
+  const attributes = new BpfAttributes().numbers(0, map, info.length).pointer(8, info);
+  check(attributes.call(BPF_OBJ_GET_INFO_BY_FD), 'bpf', 'identify a BPF map');
+  return info.readUInt32LE(4);
 }
 
 /** Sets an element of a map with 32-bit keys. Throws a `SyscallError` if the map is full. */

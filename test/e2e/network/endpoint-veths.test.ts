@@ -143,6 +143,10 @@ async function worksWithoutBpf(t: Test, world: World): Promise<void> {
   t.notMatch(manager.log, /"level":"(warn|error|fatal)".*(veth|fast path)/, 'no warning');
 }
 
+function countNew(ids: readonly string[], before: readonly string[]): number {
+  return ids.filter((id) => !before.includes(id)).length;
+}
+
 async function restarts(t: Test, world: World): Promise<void> {
   const { manager, client, server } = world;
   const indexes = async () => (await hostLinks(world)).map(({ ifindex }) => ifindex);
@@ -153,8 +157,11 @@ async function restarts(t: Test, world: World): Promise<void> {
   const { sent, answers } = await client.endBeat('beat');
   t.equal(answers, sent, 'no datagram is lost');
   t.same(await indexes(), before, 'the interfaces are the same');
-  const replaced = (await programIds(world)).filter((id) => !programs.includes(id));
-  t.equal(replaced.length, 4, 'the programs are those of the new agent');
+  const loaded = await programIds(world);
+  t.equal(countNew(loaded, programs), 4, 'the programs are those of the new agent');
+  await manager.kill();
+  await manager.start();
+  t.same(await programIds(world), loaded, 'the next agent reuses them');
 
   await manager.kill();
   const store = await FdStore.open(SILENT_LOG, manager.runDirectory);
@@ -173,6 +180,7 @@ async function restarts(t: Test, world: World): Promise<void> {
     await connects(world, 'maps'),
     'an agent with another version of the maps connects the veths',
   );
+  t.equal(countNew(await programIds(world), loaded), 4, 'other maps need other programs');
 
   await manager.kill();
   process.kill(Number(readFileSync(`${manager.runDirectory}/keeper.pid`, 'utf8')), 'SIGKILL');
