@@ -21,6 +21,7 @@ import { EngineClient } from '../io/docker/engine-client.ts';
 import { EngineWatcher } from '../io/docker/engine-watcher.ts';
 import { isForThisHost, isLoopbackHost, mayBeFromWebPage } from '../io/http/host-header.ts';
 import { type FetchHandler, type HttpServer, serveHttp } from '../io/http/http-server.ts';
+import { FdStore } from '../io/linux/fd-store.ts';
 import { missingPrerequisites } from '../io/linux/prerequisites.ts';
 import { waitForTurn } from '../io/linux/standby.ts';
 import { packageVersion } from '../io/package-version.ts';
@@ -129,9 +130,9 @@ export class HostAgent {
    */
   async start(threads: readonly PacketThread[]): Promise<void> {
     this.#membership.loadSaved();
-    await requirePrerequisites();
-    this.#changes = KernelChanges.open(this.#log);
     const { socketPath, metricsAddress, runDirectory } = this.#options;
+    await requirePrerequisites(await FdStore.hasKeeper(runDirectory));
+    this.#changes = KernelChanges.open(this.#log);
     await mkdir(runDirectory, { recursive: true, mode: 0o755 });
     try {
       const api = this.#dockerApi();
@@ -333,8 +334,8 @@ export class HostAgent {
   }
 }
 
-async function requirePrerequisites(): Promise<void> {
-  const missing = await missingPrerequisites();
+async function requirePrerequisites(isRestart = false): Promise<void> {
+  const missing = await missingPrerequisites(undefined, isRestart);
   if (missing.length === 0) return;
   const lines = missing.map(({ what, why, fix }) => `  ${what}: ${why}\n    ${fix}`);
   throw operationFailed(`Cannot start the agent: this host lacks\n${lines.join('\n')}`);

@@ -60,9 +60,15 @@ const PROBE_RULES = `table inet weft-probe {
   }
 }`;
 
-/** Checks everything that an agent requires of its host. Empty if the agent can start. */
+/**
+ * Checks everything that an agent requires of its host. Empty if the agent can start.
+ *
+ * @param isRestart - True if an earlier agent has accepted the versions since the boot. Their check
+ *   starts a program, for which the packets of running tasks would wait.
+ */
 export async function missingPrerequisites(
   probes: HostProbes = LINUX_PROBES,
+  isRestart = false,
 ): Promise<readonly MissingPrerequisite[]> {
   const missing: MissingPrerequisite[] = [];
   const capabilities = await probes.capabilities();
@@ -99,7 +105,7 @@ export async function missingPrerequisites(
     });
   }
   const hasNft = isThere[PROGRAMS.findIndex(({ name }) => name === 'nft')] === true;
-  return [...missing, ...(await outdated(probes, hasNft))];
+  return isRestart ? missing : [...missing, ...(await outdated(probes, hasNft))];
 }
 
 /** Some distributions backport features, so an old version fails only if one is missing. */

@@ -219,6 +219,8 @@ test('missingPrerequisites() reports all missing host prerequisites, each with a
   );
   const adminOnly = host({ capabilities: async () => 1n << 12n });
   t.match(await missingPrerequisites(adminOnly), [{ what: 'CAP_SYS_ADMIN' }]);
+  const restarted = { ...adminOnly, nftVersion: () => Promise.reject(new Error('started nft')) };
+  t.match(await missingPrerequisites(restarted, true), [{ what: 'CAP_SYS_ADMIN' }]);
   for (const [code, fix] of [
     ['ENODEV', /^modprobe tun$/],
     ['EPERM', /--device \/dev\/net\/tun/],
