@@ -33,6 +33,8 @@
 #define WRITE_INTERVAL_MS 200
 // Number of writes after SIGTERM. They take longer than the start of a successor.
 #define LAST_WRITES 15
+// Room for the datagrams that have waited for absent agents, and then arrive in one burst.
+#define DATAGRAM_BUFFER_BYTES (1 << 20)
 
 static const char *task;
 static int journal, poller, sockets, records_arrivals;
@@ -77,7 +79,10 @@ static int open_port(int type)
 {
 	struct sockaddr_in6 any = {.sin6_family = AF_INET6, .sin6_port = htons(PORT)};
 	int fd = must(socket(AF_INET6, type | SOCK_NONBLOCK, 0), "socket");
+	int bytes = DATAGRAM_BUFFER_BYTES;
 
+	if (type == SOCK_DGRAM)
+		must(setsockopt(fd, SOL_SOCKET, SO_RCVBUF, &bytes, sizeof(bytes)), "setsockopt");
 	must(bind(fd, (struct sockaddr *)&any, sizeof(any)), "bind");
 	return fd;
 }
