@@ -21,12 +21,16 @@ export interface RunResult {
   readonly evidence?: string;
 }
 
-export async function run(plan: Plan, keepsEvidence = false): Promise<RunResult> {
+export async function run(
+  plan: Plan,
+  keepsEvidence = false,
+  onCurrent?: () => void,
+): Promise<RunResult> {
   const bed = await Testbed.open(plan);
   const violations: Violation[] = [];
   try {
     const capture = hasSites(plan) ? await WireCapture.start(bed.lab) : undefined;
-    await execute(bed);
+    await execute(bed, onCurrent);
     if (capture !== undefined) await searchCapture(bed, capture);
     const history = bed.journal.read();
     violations.push(...judge(history));

@@ -68,10 +68,13 @@ if (flags.judge !== undefined) {
   if (!canMakeLab()) refuse('Cannot start a fault run: expected root');
   if (seeds.length > 1) await runInProcesses(seeds, seconds, jobs);
   else {
-    for (let loop = 0; loop < loops; loop++)
-      spawn('sh', ['-c', BUSY_LOOP], { stdio: 'ignore', detached: true }).unref();
+    // An older release has no priority, and keeps no times on a busy host.
+    const startLoops = (): void => {
+      for (let loop = 0; loop < loops; loop++)
+        spawn('sh', ['-c', BUSY_LOOP], { stdio: 'ignore', detached: true }).unref();
+    };
     const plan = drawPlan(seeds[0]!, seconds, flags.sites);
-    const { history, violations, evidence } = await run(plan, flags.keep);
+    const { history, violations, evidence } = await run(plan, flags.keep, startLoops);
     print(history, violations, evidence);
   }
 }

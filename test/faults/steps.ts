@@ -11,15 +11,22 @@ import { Workload } from './workload.ts';
 /** Duration of the traffic before the first step. Takes the long flows to the fast path. */
 const WARM_UP_MS = 3_000;
 
-/** Forms the cluster, takes the steps under traffic, and removes the workload. Records any failure. */
-export async function execute(bed: Bed): Promise<void> {
+/**
+ * Forms the cluster, takes the steps under traffic, and removes the workload. Records any failure.
+ *
+ * @param onCurrent - Called once no node runs an older release.
+ */
+export async function execute(bed: Bed, onCurrent: () => void = () => {}): Promise<void> {
   bed.journal.record({ kind: 'plan', plan: bed.plan, epochMs: Date.now() });
-  await runWorkload(bed).catch((error: Error) => {
+  await runWorkload(bed, onCurrent).catch((error: Error) => {
     bed.journal.record({ kind: 'problem', text: `The run ended early: ${error.message}` });
   });
 }
 
-async function runWorkload(bed: Bed): Promise<void> {
+async function runWorkload(bed: Bed, onCurrent: () => void): Promise<void> {
+  const { startsOld, steps } = bed.plan;
+  const lastUpgrade = steps.findLast(({ operation }) => operation?.kind === 'upgrade');
+  if (!startsOld) onCurrent();
   const workload = new Workload(bed);
   await bed.formCluster();
   await workload.settle();
@@ -27,8 +34,9 @@ async function runWorkload(bed: Bed): Promise<void> {
   await workload.deploy();
   workload.enter('running');
   await delay(WARM_UP_MS);
-  for (const step of bed.plan.steps) {
+  for (const step of steps) {
     await takeStep(bed, workload, step);
+    if (step === lastUpgrade) onCurrent();
     await delay(step.calmMs);
   }
   // The last step can end before a rebooted node has reported the end of its tasks.
