@@ -242,6 +242,24 @@ test('floating addresses', { skip: !canMakeLab() && 'needs root' }, async (t) =>
     await holder.start();
   });
 
+  await t.test(
+    'a holder without a successor forgets the clients that stayed with it',
+    async (t) => {
+      const [address] = floatingAddresses(outside, 102);
+      const mac = await macOf(lab, manager.host);
+      lab.ip([`neighbor replace ${address} lladdr ${mac} dev eth0`], outside);
+      await label(holder, 'no');
+      await label(manager, 'no');
+      await tracks(manager, 'ESTABLISHED', [10], 0);
+      t.match(await client.say(`late ${address}`, 'vacant'), / vacant$/);
+      await tracks(manager, 'ESTABLISHED', [10], 1);
+      lab.ip([`neighbor delete ${address} dev eth0`], outside);
+      await label(holder, 'yes');
+      await tracks(manager, 'ESTABLISHED', [10], 0);
+      t.match(await client.say(`late ${address}`, 'moved'), / moved$/);
+    },
+  );
+
   await t.test('an address leaves a holder that cannot serve its second link', async (t) => {
     const [named, routed] = ['198.51.100.9', 'fd60::100'];
     // The client's host is the switch. The nodes have no address on that link.

@@ -62,8 +62,11 @@ export class NodeAddresses {
   /** Addresses that the links were last set up for, as JSON. Undefined after a change on the host. */
   #followed: string | undefined;
   #following: Promise<void> | undefined;
-  /** Addresses from this agent's start that have had no holder since. BOUNDED by the assignments. */
-  #inherited: readonly string[] = [];
+  /**
+   * Addresses without a holder since this agent's start or since it released them. Their clients can
+   * still send to this host. BOUNDED by the assignments.
+   */
+  #unsettled: readonly string[] = [];
   /** Interfaces whose links count as dead. BOUNDED by the assignments. */
   #deadDevices: readonly string[] = [];
   #isStopping = false;
@@ -126,13 +129,13 @@ export class NodeAddresses {
     const isSame = addresses === before?.addresses && nodes === before.nodes;
     const managerIds = managerIdsOf(assignments);
     if (isSame && managerIds.join() === before.managerIds.join() && this.#ticking) return;
-    if (before === undefined) this.#inherited = addresses.map(({ address }) => address);
+    if (before === undefined) this.#unsettled = addresses.map(({ address }) => address);
     this.#assigned = { addresses, managerIds, nodes };
     this.#election.assign(addresses, managerIds);
     this.#perform(this.#election.decide());
     if (addresses.length > 0) this.#ticking ??= this.#startTicks();
     else {
-      this.#forgetInherited();
+      this.#forgetSettled();
       void this.#end();
     }
   }
@@ -220,7 +223,7 @@ export class NodeAddresses {
     this.#election.liveness.measure(this.#deps.roundTripOf);
     this.#perform(this.#election.tick());
     this.#logDeadLinks();
-    this.#forgetInherited();
+    this.#forgetSettled();
   }
 
   #logDeadLinks(): void {
@@ -232,14 +235,18 @@ export class NodeAddresses {
     this.#deadDevices = devices;
   }
 
-  /** Forgets the connections of the previous agent, once their addresses have a holder or are gone. */
-  #forgetInherited(): void {
-    if (this.#inherited.length === 0) return;
-    const unheld = this.holders().filter(({ nodeId }) => nodeId === undefined);
-    const vacant = new Set(unheld.map(({ address }) => address));
-    const settled = this.#inherited.filter((address) => !vacant.has(address));
-    this.#inherited = this.#inherited.filter((address) => vacant.has(address));
+  /** Forgets the connections of unsettled addresses, once those have a holder or are gone. */
+  #forgetSettled(): void {
+    if (this.#unsettled.length === 0) return;
+    const vacant = this.#vacant();
+    const settled = this.#unsettled.filter((address) => !vacant.has(address));
+    this.#unsettled = this.#unsettled.filter((address) => vacant.has(address));
     if (settled.length > 0) void this.#connections.forget(settled);
+  }
+
+  #vacant(): ReadonlySet<string> {
+    const unheld = this.holders().filter(({ nodeId }) => nodeId === undefined);
+    return new Set(unheld.map(({ address }) => address));
   }
 
   #follow(addresses: readonly WantedAddress[]): Promise<void> {
@@ -286,7 +293,13 @@ export class NodeAddresses {
     const released = effects.flatMap((effect) =>
       effect.kind === 'released' ? effect.address : [],
     );
-    if (released.length > 0 && !this.#isStopping) void this.#connections.forget(released);
+    if (released.length > 0 && !this.#isStopping) {
+      void this.#connections.forget(released);
+      const vacant = this.#vacant();
+      this.#unsettled = [
+        ...new Set([...this.#unsettled, ...released.filter((one) => vacant.has(one))]),
+      ];
+    }
     const acquired = effects.filter((effect) => effect.kind === 'acquired');
     this.takeovers += acquired.length;
     for (const { address, from } of acquired) {
