@@ -55,6 +55,12 @@ export class OutputFile {
     return this.#readBytes - this.#rest.length;
   }
 
+  /** Returns the offset up to which the task has written. */
+  async size(): Promise<number> {
+    const file = await this.#open();
+    return file === undefined ? 0 : (await file.stat()).size;
+  }
+
   /** Resumes reading a task's output file at the offset reached before the agent restarted. */
   resumeAt(recordedBytes: number): void {
     this.#readBytes = recordedBytes;

@@ -4,6 +4,7 @@ import type { Clock, Log } from '../core/capabilities.ts';
 import { Serial } from '../core/serial.ts';
 import { ignoreMissing } from '../io/file-error.ts';
 import type { RunCommand } from '../io/process.ts';
+import { MISSING_OUTPUT } from '../protocol/messages/missing-output.ts';
 import { OutputFile, type OutputLine } from './output-file.ts';
 import { DROPPED_LINE } from './supervisor.ts';
 import type { LogOptions, LogRecord } from './task-runtime.ts';
@@ -22,6 +23,8 @@ const RETRY_INTERVAL_MS = 2_000;
 
 /** Maximum size of a stored line: 16 KiB of text, at up to six bytes per character in JSON. */
 const LAST_RECORD_BYTES_MAX = 128 * 1024;
+
+const ROTATED_LINE = `${MISSING_OUTPUT} the log was rotated before it was read`;
 
 const STREAMS = ['stdout', 'stderr'] as const;
 
@@ -42,6 +45,8 @@ interface StoredRecord extends LogRecord {
 interface Position {
   segment: number;
   offset: number;
+  /** True if rotation has deleted unread lines before this position. */
+  isAfterGap?: boolean;
 }
 
 /**
@@ -121,8 +126,11 @@ export class TaskLog {
     if (this.#timer !== undefined || this.#isClosed) return;
     const delayMs = this.#isRefused || this.#isDropped ? RETRY_INTERVAL_MS : PUMP_DELAY_MS;
     this.#timer = setTimeout(() => {
-      this.#timer = undefined;
-      void this.pump();
+      // At most one such read waits, so that a fast writer cannot build a queue ahead of readers.
+      void this.#serial.run(() => {
+        this.#timer = undefined;
+        return this.#pumpOrRetry();
+      });
     }, delayMs);
   }
 
@@ -144,7 +152,7 @@ export class TaskLog {
     );
   }
 
-  /** Moves all complete lines of output into the log. Schedules a retry if the write fails. */
+  /** Moves the complete lines written so far into the log. Schedules a retry if the write fails. */
   pump(): Promise<void> {
     return this.#serial.run(() => this.#pumpOrRetry());
   }
@@ -224,7 +232,9 @@ export class TaskLog {
 
   async #pumpStream(stream: 'stdout' | 'stderr'): Promise<void> {
     const output = this.#outputs[stream];
-    for (;;) {
+    // A fast writer keeps the end out of reach, while readers and the other stream wait.
+    const endBytes = this.#isFinal ? Number.POSITIVE_INFINITY : await output.size();
+    do {
       const { recordedBytes } = output;
       const lines = await output.read(this.#isFinal);
       if (lines === undefined) break;
@@ -236,7 +246,7 @@ export class TaskLog {
         throw error;
       }
       await output.discardRead();
-    }
+    } while (output.recordedBytes < endBytes);
     if (this.#isFinal) await output.remove();
   }
 
@@ -312,13 +322,16 @@ export class TaskLog {
   async *#readFrom(at: Position, signal: AbortSignal | undefined): AsyncGenerator<LogRecord> {
     for (;;) {
       const isLast = at.segment >= this.#segment;
-      // Skip a missing log file, because log rotation may have deleted it.
       const file = await open(this.#path(at.segment), 'r').catch(() => undefined);
+      const hadMore = !isLast && at.offset < this.#limits.segmentBytesMax;
+      if (file === undefined && hadMore) at.isAfterGap = true;
       try {
         let records = await readRecords(file, at);
         for (; records.length > 0; records = await readRecords(file, at)) {
           for (const record of records) {
             if (signal?.aborted === true) return;
+            if (at.isAfterGap === true) yield { ...record, line: ROTATED_LINE, partial: false };
+            at.isAfterGap = false;
             yield record;
           }
         }

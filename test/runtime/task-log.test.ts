@@ -1,3 +1,4 @@
+import { appendFileSync } from 'node:fs';
 import { appendFile, mkdtemp, readdir, rm, stat, truncate, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -221,4 +222,42 @@ test('a tail has no more lines than asked for, also while the task writes', asyn
   await appendFile(join(path, 'stdout'), 'c\n');
   await log.pump();
   t.same(await collect(reader), []);
+});
+
+test('a reader that rotation overtakes gets one line that marks the gap', async (t) => {
+  const path = await directory(t);
+  const log = await openLog(path, { segmentBytesMax: 1, segmentsMax: 2 });
+  t.teardown(() => log.close());
+  const write = async (...lines: string[]) => {
+    for (const line of lines) {
+      await appendFile(join(path, 'stdout'), `${line}\n`);
+      await log.pump();
+    }
+  };
+  await write('1');
+  const reader = log.read({ follow: true });
+  const next = async () => (await reader.next()).value?.line;
+  t.equal(await next(), '1');
+  await write('2', '3');
+  t.same([await next(), await next()], ['2', '3'], 'a deleted file that was read is no gap');
+  await write('4', '5', '6', '7');
+  await log.finish();
+  const gap = 'weft: output is missing here: the log was rotated before it was read';
+  t.same(text(await collect(reader)), [gap, '6', '7']);
+});
+
+test('a task that never pauses on stdout holds up neither its stderr nor a reader', async (t) => {
+  const path = await directory(t);
+  let writes = 0;
+  // The log reads the clock for each batch, so the task is always one line ahead.
+  const epochMs = () => {
+    if (writes++ < 100) appendFileSync(join(path, 'stdout'), 'more\n');
+    return 0;
+  };
+  const deps = { clock: { ...CLOCK, epochMs }, log: SILENT_LOG, run: runCommand };
+  const log = new TaskLog(deps, path, DEFAULT_LOG_LIMITS);
+  t.teardown(() => log.close());
+  await writeFile(join(path, 'stdout'), 'out\n');
+  await writeFile(join(path, 'stderr'), 'error\n');
+  t.same(text(await read(log)), ['out', 'error']);
 });
