@@ -222,6 +222,10 @@ export class AddressElection {
       if (!this.#isInvolved(address)) continue;
       if (this.liveness.reach === 'isolated') this.liveness.callRoll();
       for (const node of this.#partners(address)) partners.add(node);
+      // A successor's announcement can arrive before its claim, and before the assignment.
+      if (seat.term !== undefined && this.#now - seat.contestedAt === QUIET_TICKS + 1) {
+        this.#reportUnlessClaimed(address);
+      }
       if (seat.term === undefined) {
         if (seat.waitingSince !== undefined) this.liveness.callRoll();
       } else if (this.liveness.reach !== 'managers') {
@@ -261,6 +265,9 @@ export class AddressElection {
       if (seat.waitingSince === undefined) return [];
       seat.contestedAt = this.#now;
       this.#frames.conflict(address);
+      // The announcement of a standby that precedes this node can arrive before its claim.
+      const isFirst = this.#partners(address).every((node) => this.liveness.hasFailed(node));
+      if (isNew && isFirst) this.#reportUnlessClaimed(address);
     } else if (seat.waitingSince !== undefined) this.#release(address, seat, 'handover');
     else if (this.liveness.reach !== 'managers') this.#release(address, seat, 'conflict');
     else if (strongest !== this.#self) {
@@ -272,12 +279,11 @@ export class AddressElection {
       // The delay lets gossip deliver the claim of a rightful successor.
       this.#doubt(address, seat, QUIET_TICKS + 1);
     }
-    const isUnexplained = this.#rivals(address).length === 0 && seat.contestedAt === this.#now;
-    // The announcement of a standby that precedes this node can arrive before its claim.
-    const isFirst = this.#partners(address).every((node) => this.liveness.hasFailed(node));
-    const mayReport = isFirst || seat.term !== undefined;
-    if (isNew && isUnexplained && mayReport) this.#effects.push({ kind: 'contested', address });
     return this.decide();
+  }
+
+  #reportUnlessClaimed(address: string): void {
+    if (this.#rivals(address).length === 0) this.#effects.push({ kind: 'contested', address });
   }
 
   #decideAll(): void {

@@ -269,6 +269,22 @@ test('the announcement of the first holder is no conflict, although it precedes 
   t.strictSame([...started().reporters], []);
 });
 
+test('a successor that hears of a drain before the holder is no conflict', async (t) => {
+  const sim = started();
+  sim.setEligible([SECOND, THIRD], [sim.node(SECOND), sim.node(FIRST)]);
+  sim.run(SETTLED);
+  t.strictSame(stateOf(sim), heldBy(SECOND, 2));
+  t.strictSame([...sim.reporters], []);
+});
+
+test('a holder reports an unknown host that announces its address', async (t) => {
+  const sim = started();
+  sim.node(FIRST).unread.add(ADDRESS);
+  sim.run(SETTLED);
+  t.strictSame(stateOf(sim), heldBy(FIRST, 1));
+  t.strictSame([...sim.reporters], [FIRST]);
+});
+
 test('an address without a holder causes a warning, unless the nodes are still choosing', async (t) => {
   const sim = new AddressSim(['m1'], [ADDRESS]);
   const warnings = () => vacancyWarnings(sim.node('m1').election.offers.holders()).join();

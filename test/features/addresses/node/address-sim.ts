@@ -150,9 +150,10 @@ export class AddressSim {
     this.#perform(node, node.election.decide());
   }
 
-  setEligible(ids: readonly string[]): void {
+  /** Sends the assignment to the nodes, in the order of `receivers`. */
+  setEligible(ids: readonly string[], receivers: readonly SimNode[] = this.nodes): void {
     this.#eligible = ids;
-    for (const node of this.nodes) this.#assign(node);
+    for (const node of receivers) this.#assign(node);
   }
 
   /** Cuts nodes off from the others. An empty list heals the partition. */
