@@ -37,8 +37,12 @@ export function prepareNetnsThread(): void {
  * @throws {Error} whose `code` names the errno, such as ENOENT if the namespace is gone
  */
 export async function openIn(netnsPath: string | undefined, wanted: Wanted): Promise<Opened> {
-  if (netnsPath === undefined) return openWanted(wanted);
-  const answer = await thread.ask({ netnsPath, wanted });
+  return netnsPath === undefined ? openWanted(wanted) : await askNetnsThread({ netnsPath, wanted });
+}
+
+/** Performs a request without real-time priority. Throws like {@link openIn}. */
+export async function askNetnsThread(request: NetnsRequest): Promise<Opened> {
+  const answer = await thread.ask(request);
   if ('fds' in answer) return answer;
   throw Object.assign(operationFailed(answer.message), { code: answer.code });
 }
@@ -123,6 +127,6 @@ export class KeptDescriptors {
 }
 
 function required(fd: number | undefined): number {
-  invariant(fd !== undefined, 'only an optional file yields no descriptor');
+  invariant(fd !== undefined, 'each request opens a descriptor');
   return fd;
 }

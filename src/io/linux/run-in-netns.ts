@@ -1,6 +1,6 @@
 import { isMainThread } from 'node:worker_threads';
 import { invariant } from '../../core/invariant.ts';
-import { check, close, ENOENT, errno, open, setns, setsockopt, socket } from './ffi.ts';
+import { check, close, open, setns, setsockopt, socket } from './ffi.ts';
 import {
   AF_INET,
   CLONE_NEWNET,
@@ -29,11 +29,9 @@ export interface WantedSocket {
 
 interface WantedFile {
   readonly kind: 'file';
-  /** Path below /proc/sys/net or /proc/thread-self/net. */
+  /** Path below /proc/thread-self/net. */
   readonly path: string;
   readonly flags: number;
-  /** True if a missing file yields no descriptor, instead of an error. */
-  readonly isOptional?: boolean;
 }
 
 /** Description of something that belongs to the network namespace in which it is opened. */
@@ -97,7 +95,6 @@ export function openWanted(wanted: Wanted): Opened {
   if (wanted.kind === 'tap') return openTap(wanted.device, wanted.queues);
   if (wanted.kind === 'file') {
     const fd = open(wanted.path, wanted.flags | O_CLOEXEC);
-    if (fd < 0 && wanted.isOptional === true && errno() === ENOENT) return { fds: [] };
     return { fds: [check(fd, 'open', `open ${wanted.path}`)] };
   }
   const { domain, type, protocol, count = 1 } = wanted;

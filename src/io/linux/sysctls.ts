@@ -1,8 +1,5 @@
-import { constants, readFileSync, write } from 'node:fs';
-import { promisify } from 'node:util';
-import { operationFailed } from '../../core/coded-error.ts';
-import { close } from './ffi.ts';
-import { openIn } from './netns-descriptors.ts';
+import { readFileSync } from 'node:fs';
+import { askNetnsThread } from './netns-descriptors.ts';
 
 /** Kernel settings by path below /proc/sys, such as `net/ipv4/ip_forward`. */
 export type Sysctls = Readonly<Record<string, string>>;
@@ -17,21 +14,15 @@ export function readOwnSysctl(key: string): string | undefined {
 }
 
 /**
- * Writes settings in their order, by default in this thread's namespace. Skips those that the kernel
- * lacks, as with IPv6 disabled. Throws for a refused value.
+ * Writes settings in their order, by default in the main thread's namespace. Skips those that the
+ * kernel lacks, as with IPv6 disabled. Throws for a refused value.
+ *
+ * The kernel repeats some writes until its lock of all interfaces is free. A real-time thread would
+ * thereby starve the lock's holder and the host, so an ordinary thread writes.
  */
 export async function writeSysctls(sysctls: Sysctls, netnsPath?: string): Promise<void> {
-  for (const [key, value] of Object.entries(sysctls)) {
-    const file = { path: `/proc/sys/${key}`, flags: constants.O_WRONLY, isOptional: true };
-    const [fd] = (await openIn(netnsPath, { kind: 'file', ...file })).fds;
-    if (fd === undefined) continue;
-    try {
-      await promisify(write)(fd, value); // The write may wait for the kernel's lock of all interfaces.
-    } catch (cause) {
-      const { code } = cause as NodeJS.ErrnoException;
-      throw operationFailed(`Cannot set ${key} to ${value}: write failed with ${code}`, { cause });
-    } finally {
-      close(fd);
-    }
-  }
+  const isSet = ([key, value]: [string, string]) => (readOwnSysctl(key) ?? value) === value;
+  // A restart changes nothing, and must not wait for that thread.
+  if (netnsPath === undefined && Object.entries(sysctls).every(isSet)) return;
+  await askNetnsThread({ netnsPath: netnsPath ?? '/proc/self/ns/net', sysctls });
 }

@@ -3,7 +3,14 @@ import { access } from 'node:fs/promises';
 import { lockProgramPages } from '../linux/program-pages.ts';
 import { ALLOWANCES, Governor } from './governor.ts';
 import { THREAD_PREFIX, threadsOf } from './process-threads.ts';
-import { isRealTime, priorityState, setLevel, setPriorityState, THIS_THREAD } from './real-time.ts';
+import {
+  isRealTime,
+  ORDINARY,
+  priorityState,
+  setLevel,
+  setPriorityState,
+  THIS_THREAD,
+} from './real-time.ts';
 
 /** Interval between checks of the control thread's allowance. */
 const CHECK_INTERVAL_MS = 1_000;
@@ -45,6 +52,17 @@ export function startFavored<Thread>(start: () => Thread): Thread {
     return start();
   } finally {
     setLevel(THIS_THREAD, ALLOWANCES.control.level);
+  }
+}
+
+/** Runs `work` on the control thread as an ordinary thread, for a call that spins on a lock. */
+export function withoutPriority(work: () => void): void {
+  const isFavored = priorityState() !== undefined && isRealTime(THIS_THREAD);
+  if (isFavored) setLevel(THIS_THREAD, ORDINARY);
+  try {
+    work();
+  } finally {
+    if (isFavored) setLevel(THIS_THREAD, ALLOWANCES.control.level);
   }
 }
 

@@ -12,7 +12,7 @@ import {
   LINK_HEADER_BYTES,
   RTM_NEWLINK,
 } from '../linux/kernel-constants.ts';
-import { readOwnSysctl, writeSysctls } from '../linux/sysctls.ts';
+import { writeSysctls } from '../linux/sysctls.ts';
 import {
   askRoute,
   attribute,
@@ -160,14 +160,11 @@ export async function silenceLink(
   { index, name }: Link,
   settings: LinkSettings = {},
 ): Promise<void> {
-  await changeSysctl(`net/ipv6/conf/${name}/disable_ipv6`, '1');
-  await changeSysctl(`net/ipv4/conf/${name}/forwarding`, '0');
+  await writeSysctls({
+    [`net/ipv6/conf/${name}/disable_ipv6`]: '1',
+    [`net/ipv4/conf/${name}/forwarding`]: '0',
+  });
   await setLink(index, { ...settings, hasArp: false, group: FAST_PATH_GROUP });
-}
-
-/** Writes a kernel setting, unless the setting is missing or has that value. */
-async function changeSysctl(key: string, value: string): Promise<void> {
-  if ((readOwnSysctl(key) ?? value) !== value) await writeSysctls({ [key]: value });
 }
 
 /** Renames an interface. Linux before 6.2 renames only an interface that is down. */

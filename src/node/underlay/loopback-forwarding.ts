@@ -1,6 +1,7 @@
 import { readdirSync, writeFileSync } from 'node:fs';
 import { type Ip, isIpv6 } from '../../core/net/ip.ts';
 import { readOwnSysctl } from '../../io/linux/sysctls.ts';
+import { withoutPriority } from '../../io/priority/agent-priority.ts';
 
 /** Returns the sysctl that allows route lookups for input from `lo`, in the family of `like`. */
 export function loopbackForwarding(like: Ip): string {
@@ -19,7 +20,7 @@ export function enableLoopbackForwarding(like: Ip): void {
     .filter((key) => readOwnSysctl(key) === '1');
   try {
     for (const key of exposed) writeIfPresent(key, '2');
-    writeFileSync(`/proc/sys/${setting}`, '1');
+    withoutPriority(() => writeFileSync(`/proc/sys/${setting}`, '1'));
   } finally {
     for (const key of exposed) writeIfPresent(key, '1');
   }
