@@ -173,7 +173,7 @@ async function checkRestart(t: Test, scene: Scene): Promise<void> {
   await t.resolves(talk(scene), 'the connection needs no agent');
   await two.agent.start();
   t.equal(await indexes(), before.indexes, 'the agent adopts the devices');
-  t.not(await programId(), before.programId, 'the agent replaces the programs');
+  t.equal(await programId(), before.programId, 'the agent reuses the unchanged programs');
   t.equal(await two.parts(), COMPLETE);
   await talk(scene);
 }
