@@ -2,14 +2,11 @@ import type { Arena } from './arena.ts';
 import {
   check,
   close,
-  EINTR,
   epollCreate,
   epollCtl,
   epollWait,
-  errno,
   eventfd,
   readAt,
-  SyscallError,
   writeBuffer,
 } from './ffi.ts';
 
@@ -56,11 +53,11 @@ export class Epoll {
    * which is 0 after the timeout or a signal.
    */
   wait(timeoutMs: number): number {
-    const ready = epollWait(this.#fd, this.#arena.base + this.#events, EVENTS_MAX, timeoutMs);
+    const events = this.#arena.base + this.#events;
+    const ready = epollWait(this.#fd, events, EVENTS_MAX, timeoutMs);
     if (ready >= 0) return ready;
-    const reason = errno();
-    if (reason === EINTR) return 0;
-    throw new SyscallError('epoll_wait', 'wait for packets', reason);
+    // `errno` cannot tell a signal from a failure reliably. No signal fails a call without a wait.
+    return check(epollWait(this.#fd, events, EVENTS_MAX, 0), 'epoll_wait', 'wait for packets');
   }
 
   /** Returns the token of the `index`th descriptor that the last {@link wait} reported. */

@@ -250,7 +250,10 @@ export function viewAt(address: number, length: number): Uint8Array {
   return new Uint8Array(koffi.view(BigInt(address), length));
 }
 
-/** Returns the errno of the last failed system call on this thread. */
+/**
+ * Returns the errno of the last failed system call on this thread. In rare cases that is V8's own:
+ * a wait for one of its locks leaves EAGAIN.
+ */
 export function errno(): number {
   return koffi.errno();
 }

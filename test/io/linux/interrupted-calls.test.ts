@@ -1,10 +1,13 @@
 // System calls that a signal interrupts, although the handler has SA_RESTART.
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
+import koffi from 'koffi';
 import { test } from 'tap';
 import { SILENT_LOG } from '../../../src/core/capabilities.ts';
 import { LinkEvents } from '../../../src/features/containers/node/link-events.ts';
+import { Arena } from '../../../src/io/linux/arena.ts';
 import { BpfAttributes } from '../../../src/io/linux/bpf.ts';
+import { Epoll } from '../../../src/io/linux/epoll.ts';
 import { EAGAIN, EINVAL } from '../../../src/io/linux/ffi.ts';
 import { canMakeLab } from '../../support/lab/lab.ts';
 
@@ -41,4 +44,14 @@ test('a wait for an interface outlasts a pause of the process', NEEDS_ROOT, asyn
   end.abort();
   await waited;
   t.same(warnings, []);
+});
+
+test('a wait for packets outlasts a pause, even if V8 overwrites errno', async (t) => {
+  t.capture(koffi, 'errno', () => EAGAIN);
+  const epoll = new Epoll(new Arena(65_536));
+  const paused = receive(['STOP', 'CONT']);
+  t.equal(epoll.wait(2_000), 0);
+  await paused;
+  epoll.close();
+  t.throws(() => epoll.wait(0), /epoll_wait failed/);
 });
