@@ -4,11 +4,9 @@ import { mkdirSync, writeFileSync } from 'node:fs';
 import { createInterface } from 'node:readline';
 import { type LabAgent, WEFT } from '../../support/lab/cluster.ts';
 import type { Lab } from '../../support/lab/lab.ts';
+import { AS_NOBODY } from '../../support/lab/nobody.ts';
 
 const PORT = 2222;
-/** Prefix that runs a program as `nobody`, who can still read the checkout. */
-const AS_NOBODY =
-  'setpriv --reuid 65534 --inh-caps +dac_read_search --ambient-caps +dac_read_search';
 
 export interface SshServer {
   /** Folder with an `ssh` whose configuration calls the server `prod`, and has the user `admin`. */
@@ -29,7 +27,7 @@ export async function startSshServer(lab: Lab, agent: LabAgent): Promise<SshServ
   };
   const weft = `${process.execPath} ${WEFT} "$@"`;
   program('admin', 'weft', `exec ${weft}`);
-  program('guest', 'weft', `exec ${AS_NOBODY} ${weft}`);
+  program('guest', 'weft', `exec ${AS_NOBODY.join(' ')} ${weft}`);
   program('chatty', 'weft', `echo Welcome; exec ${weft}`);
   program('client', 'ssh', `echo >>${folder}/logins; exec /usr/bin/ssh -F ${folder}/config "$@"`);
   for (const key of ['host-key', 'key']) {

@@ -6,6 +6,7 @@ import { test } from 'tap';
 import { allReady, eventually, LabAgent, WEFT } from '../../support/lab/cluster.ts';
 import { canMakeLab, Lab, type LabHost } from '../../support/lab/lab.ts';
 import { hasNftPort } from '../../support/lab/nft-ports.ts';
+import { AS_NOBODY } from '../../support/lab/nobody.ts';
 import {
   HTTP_PORT,
   runningTasks,
@@ -290,9 +291,7 @@ test('invalid user input is refused with a clear message', {
     t.match(withoutTun, { code: 1, stderr: /\/dev\/net\/tun \(ENOENT\).*modprobe tun/s });
     t.notMatch(withoutTun?.stderr, 'CAP_', 'no capability is reported as missing');
 
-    const nobody = ['setpriv', '--reuid=65534', '--regid=65534', '--clear-groups'];
-    const bare = [...noTun, ...nobody, '--inh-caps=-all', '--bounding-set=-all'];
-    const unprivileged = await refusal(lab, host, [...bare, ...args]);
+    const unprivileged = await refusal(lab, host, [...noTun, ...AS_NOBODY, ...args]);
     t.match(unprivileged, { code: 1, stderr: /^weft: Cannot start the agent/ });
     for (const what of ['CAP_NET_ADMIN', 'CAP_SYS_ADMIN', '/dev/net/tun', 'sudo weft']) {
       t.match(unprivileged?.stderr, what, `the same message names ${what}`);
