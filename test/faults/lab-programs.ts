@@ -57,7 +57,8 @@ export class LabPrograms implements Programs {
 
   startOutside(): void {
     const env = { ...process.env, TASK: OUTSIDE, SERVICE: OUTSIDE, NODE: OUTSIDE };
-    this.#lab.spawn(this.#outside, this.client, { env, stdio: 'inherit' });
+    // Its own session gives it a task's CPU share, which it would otherwise split with the driver.
+    this.#lab.spawn(this.#outside, ['setsid', ...this.client], { env, stdio: 'inherit' });
   }
 
   stopOutside(): void {
