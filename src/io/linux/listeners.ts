@@ -1,17 +1,18 @@
 import { existsSync } from 'node:fs';
 import { readdir, readFile, readlink } from 'node:fs/promises';
+import { IPV6_BYTES } from '../../core/net/ip.ts';
 import type { PortName } from '../../protocol/docker/service-spec.ts';
-import { withNetlink } from '../routing/netlink.ts';
+import { type NetlinkSocket, withNetlink } from '../routing/netlink.ts';
 import { AF_INET, AF_INET6, IPPROTO_TCP } from './kernel-constants.ts';
 import { readNetFile } from './net-files.ts';
 import type { Lend } from './netns-descriptors.ts';
 
-const SYN_RECV = '03';
+const TCP_SYN_RECV = 3;
 /**
  * TCP states in which the local side may still have to send: ESTABLISHED, SYN_RECV and CLOSE_WAIT,
  * and after its close FIN_WAIT1, LAST_ACK and CLOSING.
  */
-const OPEN_STATES: ReadonlySet<string> = new Set(['01', SYN_RECV, '08', '04', '09', '0B']);
+const OPEN_STATES: readonly number[] = [1, TCP_SYN_RECV, 8, 4, 9, 11];
 
 /**
  * Range of ephemeral ports to use if the host's range cannot be read (moby
@@ -26,6 +27,8 @@ const TCP_LISTEN = 10;
 /** Size of `inet_diag_req_v2`, and offset of its bit mask of TCP states. */
 const REQUEST_BYTES = 56;
 const STATES_OFFSET = 4;
+/** Offset of the TCP state in `inet_diag_msg`. */
+const STATE_OFFSET = 1;
 /** Offset of the local port in `inet_diag_msg`. */
 const PORT_OFFSET = 4;
 /** Offset of the local address in `inet_diag_msg`. */
@@ -92,10 +95,11 @@ export function parseConnections(text: string): readonly Connection[] {
     .split('\n')
     .slice(1)
     .flatMap((line) => {
-      const [, local = '', , state = ''] = line.trim().split(/\s+/);
-      if (!OPEN_STATES.has(state)) return [];
+      const [, local = '', , stateHex = ''] = line.trim().split(/\s+/);
+      const state = Number.parseInt(stateHex, 16);
+      if (!OPEN_STATES.includes(state)) return [];
       const localPort = Number.parseInt(local.split(':')[1] ?? '', 16);
-      return [{ localPort, isHalfOpen: state === SYN_RECV }];
+      return [{ localPort, isHalfOpen: state === TCP_SYN_RECV }];
     });
 }
 
@@ -239,32 +243,52 @@ export async function tcpListeners(
   netnsPath?: string,
   lend?: Lend,
 ): Promise<{ port: number; unaccepted: number; isLoopback: boolean }[]> {
+  return (await tcpSockets([TCP_LISTEN], netnsPath, lend)).map((view) => {
+    const address = new Uint8Array(view.buffer, view.byteOffset + ADDRESS_OFFSET, IPV6_BYTES);
+    return {
+      port: view.getUint16(PORT_OFFSET),
+      unaccepted: view.getUint32(QUEUE_OFFSET, true),
+      isLoopback: view.getUint8(0) === AF_INET ? address[0] === 127 : IPV6_LOOPBACK.equals(address),
+    };
+  });
+}
+
+/**
+ * Finds the same connections as {@link parseConnections}, at a tenth of the files' cost.
+ *
+ * @throws {SyscallError} if the kernel lacks `tcp_diag`
+ */
+export async function tcpConnections(netnsPath: string, lend?: Lend): Promise<Connection[]> {
+  return (await tcpSockets(OPEN_STATES, netnsPath, lend)).map((view) => ({
+    localPort: view.getUint16(PORT_OFFSET),
+    isHalfOpen: view.getUint8(STATE_OFFSET) === TCP_SYN_RECV,
+  }));
+}
+
+/** Returns the `inet_diag_msg` of each TCP socket that is in one of the states. */
+async function tcpSockets(
+  states: readonly number[],
+  netnsPath?: string,
+  lend?: Lend,
+): Promise<DataView[]> {
+  const mask = states.reduce((bits, state) => bits | (1 << state), 0);
+  const dump = async (socket: NetlinkSocket, family: number) => {
+    const request = Buffer.alloc(REQUEST_BYTES);
+    request.set([family, IPPROTO_TCP]);
+    request.writeUInt32LE(mask, STATES_OFFSET);
+    const found = await socket.ask({
+      what: 'list TCP sockets',
+      type: SOCK_DIAG_BY_FAMILY,
+      isDump: true,
+      // For any other state, the kernel scans the connections of all namespaces.
+      mayBlock: mask !== 1 << TCP_LISTEN,
+      body: [request],
+    });
+    return found.map(({ body }) => new DataView(body.buffer, body.byteOffset, body.length));
+  };
   return await withNetlink(
     NETLINK_SOCK_DIAG,
-    async (socket) => {
-      const listeners = [];
-      for (const family of [AF_INET, AF_INET6]) {
-        const request = Buffer.alloc(REQUEST_BYTES);
-        request.set([family, IPPROTO_TCP]);
-        request.writeUInt32LE(1 << TCP_LISTEN, STATES_OFFSET);
-        const what = 'list listening sockets';
-        const found = await socket.ask({
-          what,
-          type: SOCK_DIAG_BY_FAMILY,
-          isDump: true,
-          body: [request],
-        });
-        for (const { body } of found) {
-          const view = new DataView(body.buffer, body.byteOffset);
-          const unaccepted = view.getUint32(QUEUE_OFFSET, true);
-          const address = body.subarray(ADDRESS_OFFSET, ADDRESS_OFFSET + IPV6_LOOPBACK.length);
-          const isLoopback =
-            family === AF_INET ? address[0] === 127 : IPV6_LOOPBACK.equals(address);
-          listeners.push({ port: view.getUint16(PORT_OFFSET), unaccepted, isLoopback });
-        }
-      }
-      return listeners;
-    },
+    async (socket) => [...(await dump(socket, AF_INET)), ...(await dump(socket, AF_INET6))],
     netnsPath,
     lend,
   );

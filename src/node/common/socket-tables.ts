@@ -8,6 +8,7 @@ import {
   portActivityIn,
   portHolders,
   possiblyHeld,
+  tcpConnections,
   tcpListeners,
 } from '../../io/linux/listeners.ts';
 import type { Lend } from '../../io/linux/netns-descriptors.ts';
@@ -22,7 +23,7 @@ export interface Listening {
 export interface SocketTables {
   /** Returns undefined if the process does not exist. */
   listeningOf(processDirectory: string, lend?: Lend): Promise<Listening | undefined>;
-  connectionsOf(processDirectory: string): Promise<readonly Connection[]>;
+  connectionsOf(processDirectory: string, lend?: Lend): Promise<readonly Connection[]>;
   readonly portActivityIn: typeof portActivityIn;
   readonly portHolders: typeof portHolders;
   readonly listeningPorts: typeof listeningPorts;
@@ -31,8 +32,10 @@ export interface SocketTables {
 
 export const SYSTEM_SOCKETS: SocketTables = {
   listeningOf,
-  connectionsOf: async (processDirectory) =>
-    (await readTcpTables(processDirectory)).flatMap((text) => parseConnections(text ?? '')),
+  connectionsOf: (processDirectory, lend) =>
+    tcpConnections(`${processDirectory}/ns/net`, lend).catch(async () =>
+      (await readTcpTables(processDirectory)).flatMap((text) => parseConnections(text ?? '')),
+    ),
   portActivityIn,
   portHolders: async (ports, isOwn) => await portHolders(await possiblyHeld(ports), isOwn),
   listeningPorts,

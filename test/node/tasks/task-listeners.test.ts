@@ -1,9 +1,11 @@
 // Tests the admission and the drain of a task without published ports, with real sockets.
 
+import { readFileSync } from 'node:fs';
 import { type Test, test } from 'tap';
 import { SILENT_LOG } from '../../../src/core/capabilities.ts';
 import { parseIpv4 } from '../../../src/core/net/address.ts';
 import type { DataPlaneStatus } from '../../../src/dataplane/commands.ts';
+import { parseConnections, tcpConnections } from '../../../src/io/linux/listeners.ts';
 import { SYSTEM_SOCKETS } from '../../../src/node/common/socket-tables.ts';
 import { writeEndpointRecord } from '../../../src/node/gossip/announcements.ts';
 import { EndpointIndex } from '../../../src/node/gossip/endpoint-index.ts';
@@ -127,6 +129,27 @@ test('a drain waits for the data of a socket that the task has closed', { skip }
   t.equal(await left(0), 1);
   await run(`client.resume().on('end', done)`);
   t.equal(await left(600_000), 0);
+});
+
+test('sock_diag and /proc show the same connections of a task', { skip }, async (t) => {
+  const { directory, run } = await start(t, [80]);
+  const exec = `require('node:child_process').execSync`;
+  await run(`listen(80, '127.0.0.1')`);
+  await run(`listen(81, '::1')`);
+  await run(`listen(82, '127.0.0.1')`);
+  await run(`net.connect(80, '127.0.0.1', done)`);
+  await run(`net.connect(81, '::1', done)`);
+  const rule = 'add rule ip t c tcp dport 82 tcp flags == ack drop';
+  const chain = 'add chain ip t c { type filter hook input priority 0; }';
+  await run(`${exec}("nft 'add table ip t; ${chain}; ${rule}'"); done()`);
+  await run(`net.connect(82, '127.0.0.1', done)`);
+  const found = await tcpConnections(`${directory}/ns/net`);
+  const files = ['tcp', 'tcp6'].map((name) => readFileSync(`${directory}/net/${name}`, 'utf8'));
+  t.same(found, files.flatMap(parseConnections));
+  t.same(
+    found.filter(({ localPort }) => localPort < 100).sort((a, b) => a.localPort - b.localPort),
+    [80, 81, 82].map((localPort) => ({ localPort, isHalfOpen: localPort === 82 })),
+  );
 });
 
 test('only a listening task that the API has dropped waits for proxies', { skip }, async (t) => {
