@@ -26,9 +26,13 @@ export async function seekManagers(
   );
 }
 
-/** Waits until the managers see a node as ready, or a timeout, after which it keeps trying. */
+/** Waits until the managers see a node as ready and with all its facts, or for a timeout. */
 export async function untilReady(node: Node | undefined): Promise<void> {
-  await waitFor(() => node === undefined || isReady(node), READY_TIMEOUT_MS);
+  await waitFor(() => node === undefined || (isReady(node) && isDescribed(node)), READY_TIMEOUT_MS);
+}
+
+function isDescribed({ session, features }: Node): boolean {
+  return session.isDescribed && !features.all.some((one) => one.awaitsFacts?.());
 }
 
 /** Checks that a node has reported, and has applied assignments from after the last recovery. */

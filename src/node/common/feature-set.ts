@@ -80,6 +80,8 @@ export interface Hooks {
   ): Promise<Result | undefined>;
   /** Extends the description that the leader gets. */
   describe?(node: NodeDescription): NodeDescription;
+  /** Checks whether facts for the description are on their way. Init and join wait for them. */
+  awaitsFacts?(): boolean;
   /** Returns the IDs of networks for which the node must keep spare addresses. */
   leasedNetworks?(): Iterable<string>;
   labelled?(): LabelledContainers;

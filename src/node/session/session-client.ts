@@ -151,6 +151,11 @@ export class SessionClient {
     return this.#connected !== undefined && this.#reportedTo === this.#connected;
   }
 
+  /** True if no change of the description waits for a report, and no report for its answer. */
+  get isDescribed(): boolean {
+    return !this.#hasNewDescription && this.#reportingTo !== this.#connected;
+  }
+
   /** True if this node knows of a recovery, but has no assignments from after it. */
   get isOutdated(): boolean {
     return isBefore(this.#current?.recovery, this.#deps.followed?.()?.recovery);

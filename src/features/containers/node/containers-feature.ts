@@ -22,6 +22,7 @@ export const CONTAINERS: Feature<DockerIntegration | undefined> = {
         return directory === undefined ? undefined : await work(`${directory}/ns/net`);
       },
       describe: (description) => docker.describe(description),
+      awaitsFacts: () => docker.awaitsFacts,
       volumes: () => docker.volumes.report,
       engineSpace: () => docker.disk.space(),
       labelled: () => docker.discovery ?? { reports: undefined, status: [], refused() {} },

@@ -75,6 +75,11 @@ export class DockerIntegration {
     return this.#discovery;
   }
 
+  /** True if the engine is connected, but has not yet described itself. */
+  get awaitsFacts(): boolean {
+    return this.#engine.watcher.isConnected && this.#facts.info === undefined;
+  }
+
   describe(node: NodeDescription): NodeDescription {
     return this.#devices.describe(this.#facts.describe(node));
   }
