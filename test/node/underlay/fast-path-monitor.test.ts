@@ -220,6 +220,17 @@ for (const [fault, isLost] of [
   });
 }
 
+test('a port stays blocked if all source ports of a round took the faulty path', (t) => {
+  const world = busyWorld();
+  const faulty = new Set<number>();
+  world.isLost = (port) => (faulty.size < 4 ? faulty.add(port) : faulty).has(port);
+  world.run(60_000);
+  t.match(world.logged, [[/is blocked/, { blockedAt: 'program' }]]);
+  const blocked = { state: 'blocked', port: PORT, blockedAt: 'some-paths' };
+  t.same([world.fastPath, world.logged.length], [blocked, 1], 'the port never opened meanwhile');
+  t.end();
+});
+
 test('a port that was blocked while idle is left within 2 s of the first traffic', (t) => {
   const world = new World();
   world.run(100);

@@ -158,7 +158,10 @@ export class PortProber {
   #firstProbes(): UnsentProbe[] {
     // The same source ports must pass again, because new ones could all avoid the faulty path.
     if (this.#blockedAt !== 'some-paths') {
-      this.#sourcePorts = drawSourcePorts(this.#random, SOURCE_PORTS_PER_ROUND);
+      // If all were lost, one stays for that reason, and new ones tell whether other paths work.
+      const kept = this.#state === 'blocked' ? this.#sourcePorts.slice(0, 1) : [];
+      const drawn = drawSourcePorts(this.#random, SOURCE_PORTS_PER_ROUND - kept.length);
+      this.#sourcePorts = [...kept, ...drawn];
     }
     const ofProgram = this.#sourcePorts.map(
       (sourcePort): UnsentProbe => ({ route: 'program', sourcePort, isFullSize: true }),
