@@ -18,10 +18,10 @@ const QUERY_PAYLOAD_BYTES = 850;
 const EVENT_PAYLOAD_BYTES = 450;
 /**
  * Pattern of expected warnings in serf's log. They concern the killed members (s3 and w2), serf's
- * own restart and its CLI connections.
+ * own restart and its CLI connections. A leaving serf agent closes its socket under a running probe.
  */
 const EXPECTED_TROUBLE =
-  /connection refused|(UDP|other) probes failed|reply for non-running query|Refuting a|Serf shutdown detected|agent\.ipc|(Push\/Pull with|fallback ping|dial tcp).* (timeout|reset by peer|EOF)/;
+  /connection refused|(UDP|other) probes failed|reply for non-running query|Refuting a|Serf shutdown detected|write udp .*use of closed network connection|agent\.ipc|(Push\/Pull with|fallback ping|dial tcp).* (timeout|reset by peer|EOF)/;
 
 interface Mixed {
   readonly cluster: MixedCluster;
