@@ -254,7 +254,7 @@ export async function tcpListeners(
 }
 
 /**
- * Finds the same connections as {@link parseConnections}, at a tenth of the files' cost.
+ * Finds the same connections as {@link parseConnections}, but faster.
  *
  * @throws {SyscallError} if the kernel lacks `tcp_diag`
  */

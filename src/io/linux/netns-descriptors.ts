@@ -126,6 +126,14 @@ export class KeptDescriptors {
   }
 }
 
+/** Keeps the descriptors that `work` borrows open until it has ended. */
+export async function keepingDescriptors<Result>(
+  work: (lend: Lend) => Promise<Result>,
+): Promise<Result> {
+  const kept = new KeptDescriptors();
+  return await work(kept.lend).finally(() => kept.close());
+}
+
 function required(fd: number | undefined): number {
   invariant(fd !== undefined, 'each request opens a descriptor');
   return fd;

@@ -1,5 +1,5 @@
 import { isInRanges } from '../../core/net/port-ranges.ts';
-import { KeptDescriptors } from '../../io/linux/netns-descriptors.ts';
+import { keepingDescriptors } from '../../io/linux/netns-descriptors.ts';
 import { pause } from '../common/pause.ts';
 import type { Listening, SocketTables } from '../common/socket-tables.ts';
 import { eligibleBackends } from '../forwarding/eligible-backends.ts';
@@ -156,9 +156,9 @@ export async function followReadiness(
   processDirectory: string,
   options: FollowOptions,
 ): Promise<void> {
-  const kept = new KeptDescriptors();
-  const read = () => options.sockets.listeningOf(processDirectory, kept.lend);
-  await poll(read, options).finally(() => kept.close());
+  await keepingDescriptors((lend) =>
+    poll(() => options.sockets.listeningOf(processDirectory, lend), options),
+  );
 }
 
 async function poll(

@@ -3,7 +3,7 @@ import type { Log } from '../../core/capabilities.ts';
 import { portRanges } from '../../core/net/port-ranges.ts';
 import type { DataPlane } from '../../dataplane/data-plane.ts';
 import { LOCAL_TTL_SECONDS } from '../../dns/answers.ts';
-import { KeptDescriptors } from '../../io/linux/netns-descriptors.ts';
+import { keepingDescriptors } from '../../io/linux/netns-descriptors.ts';
 import { servedTargetsOf } from '../../protocol/ingress-ports.ts';
 import type { TaskAssignment } from '../../protocol/session-protocol.ts';
 import type { TaskExecutor } from '../../runtime/task-executor.ts';
@@ -262,10 +262,9 @@ export async function waitUntilUnused(
   const { sockets, quietMs, boundMs, signal } = options;
   const ports = new Set(options.ports);
   const startMs = performance.now();
-  const kept = new KeptDescriptors();
-  try {
+  return await keepingDescriptors(async (lend) => {
     for (let usedMs = startMs; ; ) {
-      const open = ports.size === 0 ? [] : await sockets.connectionsOf(processDirectory, kept.lend);
+      const open = ports.size === 0 ? [] : await sockets.connectionsOf(processDirectory, lend);
       const all = open.filter(({ localPort }) => ports.has(localPort));
       const nowMs = performance.now();
       const withHalfOpen = nowMs - startMs < HALF_OPEN_MS;
@@ -274,7 +273,5 @@ export async function waitUntilUnused(
       if (nowMs - usedMs >= quietMs || nowMs - startMs >= boundMs || signal.aborted) return left;
       await delay(POLL_INTERVAL_MS, undefined, { signal }).catch(() => {});
     }
-  } finally {
-    kept.close();
-  }
+  });
 }

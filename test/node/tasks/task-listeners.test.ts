@@ -1,11 +1,10 @@
 // Tests the admission and the drain of a task without published ports, with real sockets.
 
-import { readFileSync } from 'node:fs';
 import { type Test, test } from 'tap';
 import { SILENT_LOG } from '../../../src/core/capabilities.ts';
 import { parseIpv4 } from '../../../src/core/net/address.ts';
 import type { DataPlaneStatus } from '../../../src/dataplane/commands.ts';
-import { parseConnections, tcpConnections } from '../../../src/io/linux/listeners.ts';
+import { type Lend, lendOnce } from '../../../src/io/linux/netns-descriptors.ts';
 import { SYSTEM_SOCKETS } from '../../../src/node/common/socket-tables.ts';
 import { writeEndpointRecord } from '../../../src/node/gossip/announcements.ts';
 import { EndpointIndex } from '../../../src/node/gossip/endpoint-index.ts';
@@ -131,7 +130,7 @@ test('a drain waits for the data of a socket that the task has closed', { skip }
   t.equal(await left(600_000), 0);
 });
 
-test('sock_diag and /proc show the same connections of a task', { skip }, async (t) => {
+test('sock_diag finds the connections of a task, or else /proc does', { skip }, async (t) => {
   const { directory, run } = await start(t, [80]);
   const exec = `require('node:child_process').execSync`;
   await run(`listen(80, '127.0.0.1')`);
@@ -143,9 +142,11 @@ test('sock_diag and /proc show the same connections of a task', { skip }, async 
   const chain = 'add chain ip t c { type filter hook input priority 0; }';
   await run(`${exec}("nft 'add table ip t; ${chain}; ${rule}'"); done()`);
   await run(`net.connect(82, '127.0.0.1', done)`);
-  const found = await tcpConnections(`${directory}/ns/net`);
-  const files = ['tcp', 'tcp6'].map((name) => readFileSync(`${directory}/net/${name}`, 'utf8'));
-  t.same(found, files.flatMap(parseConnections));
+  // Only the lent socket leads to the task: the files of this directory do not exist.
+  const lend: Lend = (_, wanted, work) => lendOnce(`${directory}/ns/net`, wanted, work);
+  const found = await SYSTEM_SOCKETS.connectionsOf('/proc/0', lend);
+  const refuse = () => Promise.reject(new Error('The kernel lacks tcp_diag'));
+  t.same(await SYSTEM_SOCKETS.connectionsOf(directory, refuse), found);
   t.same(
     found.filter(({ localPort }) => localPort < 100).sort((a, b) => a.localPort - b.localPort),
     [80, 81, 82].map((localPort) => ({ localPort, isHalfOpen: localPort === 82 })),
