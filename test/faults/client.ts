@@ -1,13 +1,14 @@
 // Generates the traffic of a fault run, as a task or on the outside host.
 //
-//     client.ts JOURNAL ORDERS
+//     client.ts JOURNAL ORDERS NICE
 //
 // Follows the file ORDERS, which the driver replaces. TASK, SERVICE and NODE come from the
 // environment.
 import { createSocket } from 'node:dgram';
 import { Resolver } from 'node:dns/promises';
-import { readFileSync } from 'node:fs';
+import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import { connect } from 'node:net';
+import { setPriority } from 'node:os';
 import { setTimeout as delay } from 'node:timers/promises';
 import type { ClientSockets } from './client-flows.ts';
 import { runControlFlow } from './control-flow.ts';
@@ -19,8 +20,14 @@ import { type Orders, type Pace, Traffic } from './traffic.ts';
  * its fixed rate. The probes take that long.
  */
 const PACE: Pace = { tickMs: 200, ticksPerRequest: 3, probeRounds: 20 };
+/** Nice value of the process's session. With autogroups, its own counts only within the session. */
+const AUTOGROUP = '/proc/self/autogroup';
 
-const [journalPath = '', ordersPath = ''] = process.argv.slice(2);
+const [journalPath = '', ordersPath = '', nice = '0'] = process.argv.slice(2);
+if (nice !== '0') {
+  setPriority(Number(nice));
+  if (existsSync(AUTOGROUP)) writeFileSync(AUTOGROUP, nice);
+}
 const { TASK: client = '', SERVICE: service = '', NODE: node = '' } = process.env;
 const journal = new Journal(journalPath);
 const resolver = new Resolver({ timeout: 1_000, tries: 30, maxTimeout: 1_000 });

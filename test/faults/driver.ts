@@ -1,4 +1,5 @@
 // Executes a plan on real agents, and has its history judged.
+import { spawn } from 'node:child_process';
 import { copyFileSync, existsSync, mkdirSync, mkdtempSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { basename, join } from 'node:path';
@@ -13,6 +14,8 @@ import { Testbed } from './testbed.ts';
 
 /** Folder with the evidence of failed runs. */
 const EVIDENCE = join(tmpdir(), 'weft-fault-runs');
+/** Shell script that keeps one core busy until its parent has exited. Its own session gives it a task's weight. */
+const BUSY_LOOP = 'while kill -0 $PPID; do :; done';
 
 export interface RunResult {
   readonly history: readonly Event[];
@@ -21,16 +24,16 @@ export interface RunResult {
   readonly evidence?: string;
 }
 
-export async function run(
-  plan: Plan,
-  keepsEvidence = false,
-  onCurrent?: () => void,
-): Promise<RunResult> {
-  const bed = await Testbed.open(plan);
+export async function run(plan: Plan, keepsEvidence = false, busyLoops = 0): Promise<RunResult> {
+  const bed = await Testbed.open(plan, busyLoops > 0);
   const violations: Violation[] = [];
   try {
     const capture = hasSites(plan) ? await WireCapture.start(bed.lab) : undefined;
-    await execute(bed, onCurrent);
+    // An older release has no priority, and keeps no times on a busy host.
+    await execute(bed, () => {
+      for (let loop = 0; loop < busyLoops; loop++)
+        spawn('sh', ['-c', BUSY_LOOP], { stdio: 'ignore', detached: true }).unref();
+    });
     if (capture !== undefined) await searchCapture(bed, capture);
     const history = bed.journal.read();
     violations.push(...judge(history));

@@ -15,6 +15,11 @@ const CLIENT = fileURLToPath(new URL('./client.ts', import.meta.url));
 /** Host numbers, on the underlay, of the floating addresses and of the outside clients. */
 const FLOATING_NUMBER = 200;
 const SOURCE_NUMBERS = [101, 102, 103, 104];
+/**
+ * Nice value of a client beside busy loops, at which it weighs as much as nine of them. At a loop's
+ * weight, its own work would count as stalls, which excuse late answers. Agents still preempt it.
+ */
+const BUSY_CLIENT_NICE = -10;
 
 /** Real programs: server.c and client.ts, which read their orders from a file. */
 export class LabPrograms implements Programs {
@@ -27,13 +32,14 @@ export class LabPrograms implements Programs {
   readonly #journalPath: string;
   readonly #ordersPath: string;
 
-  constructor(lab: Lab, outside: LabHost, journalPath: string, plan: Plan) {
+  constructor(lab: Lab, outside: LabHost, journalPath: string, plan: Plan, isBusy: boolean) {
     this.#lab = lab;
     this.#outside = outside;
     this.#journalPath = journalPath;
     this.#ordersPath = join(lab.folder, 'orders.json');
     this.server = [join(lab.folder, 'server'), journalPath];
-    this.client = [process.execPath, CLIENT, journalPath, this.#ordersPath];
+    const nice = isBusy ? BUSY_CLIENT_NICE : 0;
+    this.client = [process.execPath, CLIENT, journalPath, this.#ordersPath, `${nice}`];
     this.files = this.server;
     const [four, six] = floatingAddresses(outside, FLOATING_NUMBER);
     this.floating = hasFloating(plan) ? { 4: four, 6: six } : {};

@@ -13,9 +13,6 @@ import { judge } from './judge.ts';
 import { drawPlan } from './plan.ts';
 import { explain, summarize } from './report.ts';
 
-/** Shell script that keeps one core busy until its parent has exited. Its own session gives it a task's weight. */
-const BUSY_LOOP = 'while kill -0 $PPID; do :; done';
-
 const flags = readFlags({
   seeds: { type: 'string', default: DEFAULT_SEEDS },
   seconds: { type: 'string', default: '180' },
@@ -68,13 +65,8 @@ if (flags.judge !== undefined) {
   if (!canMakeLab()) refuse('Cannot start a fault run: expected root');
   if (seeds.length > 1) await runInProcesses(seeds, seconds, jobs);
   else {
-    // An older release has no priority, and keeps no times on a busy host.
-    const startLoops = (): void => {
-      for (let loop = 0; loop < loops; loop++)
-        spawn('sh', ['-c', BUSY_LOOP], { stdio: 'ignore', detached: true }).unref();
-    };
     const plan = drawPlan(seeds[0]!, seconds, flags.sites);
-    const { history, violations, evidence } = await run(plan, flags.keep, startLoops);
+    const { history, violations, evidence } = await run(plan, flags.keep, loops);
     print(history, violations, evidence);
   }
 }

@@ -22,7 +22,7 @@ export class Testbed extends Bed<LabNode> {
   readonly programs: LabPrograms;
   readonly backupPath: string;
 
-  private constructor(plan: Plan, lab: Lab, layout: Layout) {
+  private constructor(plan: Plan, lab: Lab, layout: Layout, isBusy: boolean) {
     super();
     this.plan = plan;
     this.lab = lab;
@@ -30,15 +30,15 @@ export class Testbed extends Bed<LabNode> {
     const program = plan.startsOld ? releaseProgram(LATEST_RELEASE) : WEFT;
     this.nodes = plan.nodes.map((node) => new LabNode(lab, this.journal, node, layout, program));
     this.outside = layout.outside;
-    this.programs = new LabPrograms(lab, layout.outside, this.journal.path, plan);
+    this.programs = new LabPrograms(lab, layout.outside, this.journal.path, plan, isBusy);
     this.backupPath = join(lab.folder, 'backup');
     for (const { kind, node } of plan.steps.flatMap(({ faults = [] }) => faults))
       if (kind === 'clock-step') this.node(node).setClock(0);
   }
 
-  static async open(plan: Plan): Promise<Testbed> {
+  static async open(plan: Plan, isBusy: boolean): Promise<Testbed> {
     const lab = new Lab({ tunesV8: false, separatesAgents: true });
-    return new Testbed(plan, lab, await buildLayout(lab, plan));
+    return new Testbed(plan, lab, await buildLayout(lab, plan), isBusy);
   }
 
   async formCluster(): Promise<void> {
