@@ -140,7 +140,8 @@ function wordsOf(value: ConfigValue, allowsMap: boolean): readonly string[] {
 }
 
 function textOf(value: ConfigValue): string {
-  if (value.kind === 'empty') throw new InvalidArgumentError('the value is empty, expected one');
+  if (value.kind === 'empty')
+    throw new InvalidArgumentError('the value is empty, expected a value');
   if (value.kind !== 'text') {
     throw new InvalidArgumentError(
       'expected one value, not a list or map; put quotes around a value with brackets or colons',
