@@ -296,6 +296,17 @@ test('1: a rebooted entry node owes no reset to the connections that it has lost
   t.same(brokenBy(update, fault('sigkill', 'host4', 10, 20), idleSince(1_000)), [1]);
 });
 
+test('1: a removal can swallow an answer until its command has returned', async (t) => {
+  const removal = fault('removal', 'host4', 10, 20);
+  const removed: Event = { kind: 'removed', node: 'host4', beganMs: 13_000, atMs: 18_000 };
+  const route = { ...VIP, entrance: 'published', node: 'host4' };
+  const waitingSince = (asked: number) =>
+    long('unanswered', asked, 120, { client: 'outside', route });
+  t.same(brokenBy(removal, removed, waitingSince(12.9)), []);
+  t.same(brokenBy(removal, removed, waitingSince(13.1)), [1]);
+  t.same(brokenBy(fault('power-cut', 'host4', 10, 20), waitingSince(12.9)), [1]);
+});
+
 test('1: only a small backlog delays the connections that have waited for an agent', async (t) => {
   const events = [fault('sigstop', 'host1', 10, 20), request('late', 10, 40)];
   t.same(brokenBy(events), []);

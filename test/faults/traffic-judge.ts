@@ -3,7 +3,14 @@
 import { ANSWER_MS, DRAIN_MS, HANDSHAKE_MS, REACTION_MS, SYNS } from './bounds.ts';
 import { isBoundToTask, isDirect, ONSET_MS, type Path, pathOf } from './exchange-path.ts';
 import { type Exchange, eventsOf } from './history.ts';
-import { isPlanned, lacksOnlyAgent, lossOf, resetsNode, silencesNode } from './outages.ts';
+import {
+  isPlanned,
+  lacksOnlyAgent,
+  lossOf,
+  type Outage,
+  resetsNode,
+  silencesNode,
+} from './outages.ts';
 import { SMALL_BACKLOG } from './plan.ts';
 import {
   coveredMs,
@@ -43,7 +50,7 @@ function isAllowed(timeline: Timeline, exchange: Exchange, path: Path): boolean 
   if (style === 'datagram') return mayLoseDatagram(timeline, exchange, path);
   if (outcome === 'misdirected') return false;
   if (outcome === 'broken' && atMs >= timeline.removalMs) return true;
-  const orphanedMs = firstOrphanedMs(exchange, path);
+  const orphanedMs = firstOrphanedMs(timeline, exchange, path);
   const silencedMs = Math.min(orphanedMs, displacedMs(timeline, exchange));
   if (hasHung(timeline, exchange, path, silencedMs)) return false;
   if (outcome === 'late' || orphanedMs <= atMs) return true;
@@ -80,11 +87,11 @@ function hasSpentSearch(timeline: Timeline, exchange: Exchange, path: Path): boo
 }
 
 /** Returns the time from which a connection may fail in any way, because nobody owes it a reset. */
-function firstOrphanedMs(exchange: Exchange, path: Path): number {
+function firstOrphanedMs(timeline: Timeline, exchange: Exchange, path: Path): number {
   const { answer, openedMs } = exchange;
   // A client does not repeat a message that was acknowledged before the host failed.
   const inFlight = path.keeperOutages.filter(
-    ({ cause, fromMs }) => resetsNode(cause) && path.sentMs <= fromMs + FLIGHT_MS,
+    (outage) => resetsNode(outage.cause) && path.sentMs <= lastPassageMs(timeline, outage),
   );
   // A client keeps the address that it has resolved. A fault can hide the task's end from it.
   const sinceMs = answer?.atMs ?? openedMs;
@@ -107,6 +114,14 @@ function firstOrphanedMs(exchange: Exchange, path: Path): number {
     isWithin(endedMs, { fromMs: exchange.askedMs, toMs: repeatedMs(path, exchange.askedMs) });
   const ended = path.servers.filter(isDirect(exchange) ? isHidden : overtakesAnswer);
   return Math.min(...inFlight.map(({ lostMs }) => lostMs), ...ended.map(({ endedMs }) => endedMs));
+}
+
+/** Returns the last time at which a message may pass a failing node. A removal strikes during its command. */
+function lastPassageMs({ history }: Timeline, outage: Outage): number {
+  const removal = eventsOf(history, 'removed').find(
+    ({ node, beganMs }) => node === outage.node && isWithin(beganMs, outage),
+  );
+  return Math.max(outage.fromMs + FLIGHT_MS, removal?.beganMs ?? 0);
 }
 
 /** Returns the time by which TCP repeats a segment on a free path. Each outage can swallow a copy. */
