@@ -27,3 +27,9 @@ test('single, unpaired and zero samples have no interval', (t) => {
   t.equal(pairedRatio([0, 2], [2, 2]), undefined);
   t.end();
 });
+
+test('a few samples below 0 are outliers, and leave the interval', async (t) => {
+  const same = (value: number) => Array.from({ length: 22 }, () => value);
+  t.same(pairedRatio([-1, 1, ...same(1)], [1, -1, ...same(1)]), { ratio: 1, interval: [1, 1] });
+  t.equal(pairedRatio([...same(-1), 1, 1], [...same(1), 1, 1]), undefined);
+});
