@@ -232,6 +232,7 @@ export const SUITES = {
     repeats: [
       'e2e/docker/docker-{api,forwarding,names,network,plugin,story,tasks}',
       'e2e/docker/{exec,front-ends,host-config,labels,private-registry,templates,tool-socket}',
+      'e2e/docker/slow-engine',
     ],
     runs: 'ci',
     stage: 'parallel',

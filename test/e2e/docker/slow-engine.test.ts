@@ -3,13 +3,12 @@ import { connect, createServer } from 'node:net';
 import Docker from 'dockerode';
 import { type Test, test } from 'tap';
 import { DockerEngine, engineSocket } from '../../support/docker/docker-engine.ts';
-import { engineFlags } from '../../support/docker/engine-hosts.ts';
-import { eventually, LabAgent } from '../../support/lab/cluster.ts';
+import { engineFlags, untilConnected } from '../../support/docker/engine-hosts.ts';
+import { LabAgent } from '../../support/lab/cluster.ts';
 import { canMakeLab, Lab } from '../../support/lab/lab.ts';
 
 const skip = !canMakeLab() && 'needs root';
 const TIMEOUT_MS = 300_000;
-const CONNECT_MS = 120_000;
 const INFO_DELAY_MS = 2_000;
 
 /** Starts an agent whose requests for `/info` reach the engine late. */
@@ -30,8 +29,7 @@ async function startHost(t: Test, lab: Lab, name: string) {
   await agent.start();
   const engine = await DockerEngine.start(lab, host);
   t.teardown(() => engine.stop());
-  const isConnected = async () => agent.log.includes('connected to the engine') || undefined;
-  await eventually(`${name} connects to its engine`, isConnected, CONNECT_MS);
+  await untilConnected(agent);
   return { host, api: new Docker({ socketPath: agent.socket }) };
 }
 

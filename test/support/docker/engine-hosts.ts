@@ -37,6 +37,16 @@ export function engineFlags(lab: Lab, host: LabHost): Readonly<Record<string, st
   };
 }
 
+/** Waits for an agent's first connection. It looks for a missing engine only every two seconds. */
+export async function untilConnected(agent: LabAgent): Promise<void> {
+  const isConnected = async () => agent.log.includes('connected to the engine') || undefined;
+  await eventually(
+    `the agent of ${agent.host.name} connects to the engine`,
+    isConnected,
+    CONNECT_MS,
+  );
+}
+
 /**
  * Adds hosts to a lab and starts an agent and an engine on each host. The agents join no cluster.
  * Each agent starts first, as in production, because a starting engine waits for the plugins that
@@ -55,9 +65,7 @@ export async function startEngineHosts(
     await agent.start();
     const engine = await DockerEngine.start(lab, host, options);
     engines.push(engine);
-    // The agent looks for a missing engine only every two seconds.
-    const isConnected = async () => agent.log.includes('connected to the engine') || undefined;
-    await eventually(`the agent of ${host.name} connects to the engine`, isConnected, CONNECT_MS);
+    await untilConnected(agent);
     return { host, agent, engine };
   });
   try {
