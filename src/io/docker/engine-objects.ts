@@ -211,15 +211,20 @@ export const infoSchema = z
       .object({ Volume: texts, Network: texts, Log: texts, Authorization: texts })
       .nullish(),
     DiscoveredDevices: z.array(z.object({ ID: text })).nullish(),
+    SecurityOptions: texts,
   })
-  .transform(({ ID, ServerVersion, DockerRootDir, Labels, DiscoveredDevices, Plugins }) => ({
+  .transform(({ ID, DockerRootDir, Labels, DiscoveredDevices, Plugins, ...info }) => ({
     /** ID that the engine makes at its first start. From version 23 on, it lies beside the volumes. */
     id: ID,
-    version: ServerVersion,
+    version: info.ServerVersion,
     /** The engine's `data-root`, in its own mount namespace. */
     ...(DockerRootDir ? { dataDirectory: DockerRootDir } : {}),
     /** Present if a plugin authorizes the engine's requests. */
     ...(Plugins?.Authorization.length ? { hasAuthorization: true as const } : {}),
+    /** Present if the engine has `userns-remap`. */
+    ...(hasOption(info.SecurityOptions, 'userns') ? { remapsUsers: true as const } : {}),
+    /** Present if the engine has `selinux-enabled`, and the host has SELinux. */
+    ...(hasOption(info.SecurityOptions, 'selinux') ? { hasSelinux: true as const } : {}),
     /** Names of the CDI devices that the engine has found. Engines before 28.2 list none. */
     ...(DiscoveredDevices ? { cdiDevices: DiscoveredDevices.map(({ ID }) => ID) } : {}),
     labels: Object.fromEntries(
@@ -235,6 +240,11 @@ export const infoSchema = z
       ...(Plugins?.Volume ?? []).map((name) => ({ type: 'Volume', name })),
     ],
   }));
+
+/** Searches security options such as `name=seccomp,profile=default`. */
+function hasOption(options: readonly string[], name: string): boolean {
+  return options.some((option) => option.split(',').includes(`name=${name}`));
+}
 
 function bare(name: string): string {
   return name.startsWith('/') ? name.slice(1) : name;

@@ -63,6 +63,8 @@ export interface HostConfigRequest {
   readonly RestartPolicy: { readonly Name: 'no' };
   readonly ReadonlyRootfs: boolean;
   readonly Mounts: readonly Mount[];
+  /** Bind mounts as `source:target:options`. Only this form can ask for an SELinux label. */
+  readonly Binds?: readonly string[];
   readonly GroupAdd?: readonly string[];
   readonly Init?: boolean;
   readonly Isolation?: string;

@@ -64,13 +64,13 @@ export class ContainerCreator {
     task.networkIds = assignment.attachments.map(({ networkId }) => networkId);
     task.remoteVolumes = await this.#remoteVolumes(container);
     if (await this.#adopt(assignment, task)) return;
-    const filePaths = await files.write(assignment);
+    const mounted = await files.write(assignment);
     const ensured = task.networkIds.map((networkId) => engineNetworks.ensure(networkId));
     const networks = await Promise.all(ensured);
     await abortable(this.#deps.images.fetch(container), signal);
     const logged = await this.#deps.logs.apply(container);
     const takesAllNetworks = await client.takesAllNetworks();
-    const place = { ...this.#owner, networks, filePaths, takesAllNetworks };
+    const place = { ...this.#owner, networks, files: mounted, takesAllNetworks };
     const mounts = volumes.labelMounts(assignment, this.#deps.mountsOf(container));
     await volumes.verify(assignment);
     for (const volume of volumeRequests(mounts)) await client.createVolume(volume);

@@ -5,12 +5,13 @@ import type {
   EndpointRequest,
   HostConfigRequest,
 } from '../../io/docker/run-objects.ts';
-import type { Privileges } from '../../protocol/docker/container-spec.ts';
+import type { Mount, Privileges } from '../../protocol/docker/container-spec.ts';
 import type {
   AddressAssignment,
   ContainerAssignment,
   TaskAssignment,
 } from '../../protocol/session-protocol.ts';
+import type { MountedFile } from './docker-files.ts';
 import { withHostOptions } from './docker-host-config.ts';
 import { qualifiedImage } from './docker-images.ts';
 import { TASK_LABEL } from './swarm-tasks.ts';
@@ -36,8 +37,8 @@ export interface ContainerPlace {
   readonly networks: readonly TaskEngineNetwork[];
   /** True if a create request may name several networks. Otherwise the others need `connect`. */
   readonly takesAllNetworks: boolean;
-  /** Paths of the task's `files`, in their order, in the engine's mount namespace. */
-  readonly filePaths: readonly string[];
+  /** The task's secrets and configs. */
+  readonly files: readonly MountedFile[];
 }
 
 /** An attachment of a task's container to one network. */
@@ -170,7 +171,7 @@ function hostConfigOf(
     // The leader replaces a task that exits, so the engine must not restart the container.
     RestartPolicy: { Name: 'no' },
     ReadonlyRootfs: container.readOnly ?? false,
-    Mounts: [...mounts, ...fileMounts(task, place)],
+    ...mountsOf(mounts, place.files),
     ...optionalField('GroupAdd', container.groups),
     ...optionalField('Init', container.init),
     ...optionalField('Isolation', container.isolation),
@@ -187,16 +188,27 @@ function hostConfigOf(
   };
 }
 
-function fileMounts(
-  { files = [] }: TaskAssignment,
-  { filePaths }: ContainerPlace,
-): HostConfigRequest['Mounts'] {
-  return files.map(({ path }, index) => ({
-    Type: 'bind',
-    Source: filePaths[index] ?? '',
-    Target: path,
-    ReadOnly: true,
-  }));
+/** With `Z`, the engine labels a file for this container alone, as Swarm does for secrets. */
+function mountsOf(
+  mounts: readonly Mount[],
+  files: readonly MountedFile[],
+): Pick<HostConfigRequest, 'Mounts' | 'Binds'> {
+  // `Binds` has no escape for a colon.
+  const labelled = files.filter(
+    (one) => one.needsLabel && !(one.source + one.target).includes(':'),
+  );
+  const binds = labelled.map(({ source, target }) => `${source}:${target}:ro,Z`);
+  const others = files
+    .filter((one) => !labelled.includes(one))
+    .map(
+      ({ source, target }): Mount => ({
+        Type: 'bind',
+        Source: source,
+        Target: target,
+        ReadOnly: true,
+      }),
+    );
+  return { Mounts: [...mounts, ...others], ...(binds.length === 0 ? {} : { Binds: binds }) };
 }
 
 /** Returns the DNS settings and extra hosts. A service's own servers replace the cluster's. */

@@ -2,6 +2,7 @@ import { chmod, chown, mkdir, readdir, rm, rmdir, writeFile } from 'node:fs/prom
 import { join } from 'node:path';
 import type { Log } from '../../core/capabilities.ts';
 import { Serial } from '../../core/serial.ts';
+import type { EngineInfo } from '../../io/docker/engine-objects.ts';
 import { pathInEngine } from '../../io/docker/engine-process.ts';
 import { isInMemory, isMountPoint } from '../../io/linux/file-system.ts';
 import type { RunCommand } from '../../io/process.ts';
@@ -19,6 +20,20 @@ export interface DockerFilesDeps {
    * @throws {EngineError} if the engine is unreachable
    */
   readonly enginePid: () => number;
+  /** Asks the engine anew, because it may have restarted with other settings. */
+  readonly engineInfo: () => Promise<EngineSecurity>;
+}
+
+type EngineSecurity = Pick<EngineInfo, 'dataDirectory' | 'remapsUsers' | 'hasSelinux'>;
+type Owner = Pick<FileAssignment, 'uid' | 'gid'>;
+
+/** File that a container gets as a read-only mount. */
+export interface MountedFile {
+  /** Path in the engine's mount namespace. */
+  readonly source: string;
+  readonly target: string;
+  /** True if SELinux keeps the file from the container until it has the container's label. */
+  readonly needsLabel: boolean;
 }
 
 /**
@@ -40,21 +55,26 @@ export class DockerFiles {
   /**
    * Writes the secrets and configs of a task. Idempotent.
    *
-   * @returns the files' paths in the engine's mount namespace, in the order of the task's `files`
    * @throws {RuntimeError} if this node has not received a secret or config, or cannot write its
    *   file
    */
-  async write({ id, files = [] }: TaskAssignment): Promise<readonly string[]> {
+  async write({ id, files = [] }: TaskAssignment): Promise<readonly MountedFile[]> {
     if (files.length === 0) return [];
+    const engine = await this.#deps.engineInfo();
+    const rootIds = rootIdsOf(engine);
     return await this.#serial.run(async () => {
       const contents = files.map((file) => this.#contentOf(file));
       const root = this.#root();
       await this.#makeRoot(root);
       await mkdir(join(root, id), { recursive: true, mode: 0o700 });
       for (const [index, content] of contents.entries()) {
-        await writeContent(join(root, id, String(index)), content);
+        await writeContent(join(root, id, String(index)), content, rootIds);
       }
-      return files.map((_, index) => join(this.#directory, id, String(index)));
+      return files.map(({ path }, index) => ({
+        source: join(this.#directory, id, String(index)),
+        target: path,
+        needsLabel: engine.hasSelinux === true,
+      }));
     });
   }
 
@@ -119,12 +139,28 @@ interface FileContent {
   readonly data: Uint8Array;
 }
 
-async function writeContent(at: string, { file, data }: FileContent): Promise<void> {
+/**
+ * Returns the host's IDs of a container's root. The engine reports them only as the name of its
+ * data directory (moby `daemon/daemon_unix.go`, setupDaemonRoot).
+ */
+function rootIdsOf({ remapsUsers, dataDirectory = '' }: EngineSecurity): Owner {
+  if (remapsUsers !== true) return { uid: 0, gid: 0 };
+  const [, uid, gid] = /\/(\d+)\.(\d+)$/.exec(dataDirectory) ?? [];
+  if (uid !== undefined) return { uid: Number(uid), gid: Number(gid) };
+  const reason = `the engine has userns-remap and the data directory ${JSON.stringify(dataDirectory)}: expected one that ends in UID.GID`;
+  throw new RuntimeError({ code: 'START_FAILED', reason });
+}
+
+async function writeContent(
+  at: string,
+  { file, data }: FileContent,
+  rootIds: Owner,
+): Promise<void> {
   const { kind, name, uid, gid, mode, path } = file;
   try {
     await rm(at, { force: true });
     await writeFile(at, data, { mode: 0o600 });
-    await chown(at, uid, gid);
+    await chown(at, rootIds.uid + uid, rootIds.gid + gid);
     await chmod(at, mode); // chmod comes last because chown clears the setuid bit.
   } catch (error) {
     const { code, message } = error as NodeJS.ErrnoException;

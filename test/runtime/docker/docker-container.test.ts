@@ -11,7 +11,7 @@ import { dockerTask, OWNER } from './docker-fixtures.ts';
 const PLACE: ContainerPlace = {
   ...OWNER,
   networks: [],
-  filePaths: [],
+  files: [],
   takesAllNetworks: false,
 };
 const NETWORKS = [
@@ -114,19 +114,11 @@ test('the container create request carries every field of a task', (t) => {
       limits: { nanoCpus: 5e8, memoryBytes: 2_000, pids: 7 },
       ulimits: [{ name: 'nofile', soft: 10, hard: 20 }],
       attachments: ATTACHMENTS,
-      files: [
-        {
-          kind: 'secret',
-          contentId: 's',
-          name: 's',
-          path: '/run/secrets/s',
-          uid: 0,
-          gid: 0,
-          mode: 0,
-        },
-      ],
     },
-    { networks: NETWORKS, filePaths: ['/run/weft/task-files/t1/0'] },
+    {
+      networks: NETWORKS,
+      files: [{ source: '/run/weft/task-files/t1/0', target: '/run/secrets/s', needsLabel: false }],
+    },
   );
   const { Labels, Env, HostConfig, ...rest } = request;
   t.match(Labels, { mine: '1', 'weft.task': 't1', 'com.docker.swarm.task.id': 't1' });

@@ -26,7 +26,8 @@ test('secrets and configs of a container stay on a tmpfs until its task is remov
   });
   const directory = join(folder, 'task-files');
   const content = (id: string) => (id === 'absent' ? undefined : Buffer.from(`content of ${id}`));
-  const deps = { log: SILENT_LOG, run: runCommand, content, enginePid: () => process.pid };
+  const engine = { enginePid: () => process.pid, engineInfo: async () => ({}) };
+  const deps = { log: SILENT_LOG, run: runCommand, content, ...engine };
   const files = new DockerFiles(deps, directory);
 
   t.same(await files.write(dockerTask()), [], 'a task without files has none');
@@ -38,9 +39,10 @@ test('secrets and configs of a container stay on a tmpfs until its task is remov
   const odd = file('b', { kind: 'config', uid: 7, gid: 8, mode: 0o4440 });
   const task = dockerTask({}, { files: [file('a'), odd] });
   const other = dockerTask({}, { files: [file('c')] });
-  const paths = await files.write(task);
-  t.same(await files.write(task), paths, 'write() is idempotent');
-  const [otherPath = ''] = await files.write(other);
+  const write = async (one: typeof task) => (await files.write(one)).map(({ source }) => source);
+  const paths = await write(task);
+  t.same(await write(task), paths, 'write() is idempotent');
+  const [otherPath = ''] = await write(other);
   t.same(paths, [join(directory, task.id, '0'), join(directory, task.id, '1')]);
   t.same(
     paths.map((path) => readFileSync(path, 'utf8')),

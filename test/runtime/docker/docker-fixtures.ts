@@ -92,7 +92,13 @@ export async function dockerWorld(t: Test, apiVersion = '1.51'): Promise<DockerW
   });
   const content = (id: string) => (id === 'absent' ? undefined : Buffer.from(`content of ${id}`));
   const files = new DockerFiles(
-    { log: SILENT_LOG, run: runCommand, content, enginePid: () => process.pid },
+    {
+      log: SILENT_LOG,
+      run: runCommand,
+      content,
+      enginePid: () => process.pid,
+      engineInfo: () => engineClient.info(),
+    },
     join(folder, 'files'),
   );
   const runtime = (whileReleasing?: () => Promise<void>): DockerRuntime => {

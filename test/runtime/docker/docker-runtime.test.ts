@@ -1,5 +1,7 @@
 import { once } from 'node:events';
+import { statSync } from 'node:fs';
 import { createServer } from 'node:http';
+import { dirname } from 'node:path';
 import { type Test, test } from 'tap';
 import { Engine, EngineError } from '../../../src/io/docker/engine.ts';
 import { EngineClient } from '../../../src/io/docker/engine-client.ts';
@@ -153,6 +155,38 @@ test("a failure to prepare or start a container task quotes the Docker engine's 
   } as const;
   const withoutSecret = dockerTask({}, { files: [file] });
   await t.rejects(tasks.prepare(withoutSecret, NEVER_ABORTED), refused(/secret pw not found/));
+});
+
+test("a task's files follow the security options that the engine reports at that time", {
+  skip: process.getuid?.() !== 0 && 'needs root',
+}, async (t) => {
+  const { docker, tasks } = await fresh(t);
+  const file = { kind: 'secret', contentId: 'a', name: 'a', uid: 7, gid: 8, mode: 0o400 } as const;
+  const files = ['/run/secrets/a', '/b:c', '/etc/d'].map((path) => ({ ...file, path }));
+  const prepare = async (DockerRootDir: string, ...names: string[]) => {
+    const options = ['seccomp,profile=default', ...names];
+    docker.info = { DockerRootDir, SecurityOptions: options.map((name) => `name=${name}`) };
+    const task = dockerTask({}, { files });
+    try {
+      await tasks.prepare(task, NEVER_ABORTED);
+      const { Mounts, Binds = [] } = docker.named(task.name).request.HostConfig!;
+      const folder = dirname(Mounts[0]!.Source!);
+      const { uid, gid } = statSync(`${folder}/2`);
+      const binds = Binds.map((bind) => bind.replace(folder, ''));
+      return { owner: [uid, gid], mounts: Mounts.map(({ Target }) => Target), binds };
+    } finally {
+      await tasks.remove(task.id);
+    }
+  };
+  const plain = { owner: [7, 8], mounts: files.map(({ path }) => path), binds: [] };
+  t.same(await prepare('/data/1.2'), plain);
+  t.same(await prepare('/data/2000.3000', 'userns'), { ...plain, owner: [2007, 3008] });
+  await t.rejects(prepare('/data', 'userns'), /"\/data": expected one that ends in UID.GID/);
+  t.same(await prepare('/data', 'selinux'), {
+    owner: [7, 8],
+    mounts: ['/b:c'],
+    binds: ['/0:/run/secrets/a:ro,Z', '/2:/etc/d:ro,Z'],
+  });
 });
 
 test('an image with a digest is pulled only if it is missing', async (t) => {

@@ -26,7 +26,7 @@ export interface FakeContainerRequest {
   readonly Tty?: boolean;
   readonly StopSignal?: string;
   readonly StopTimeout?: number;
-  readonly HostConfig?: { readonly Mounts: readonly Mount[] };
+  readonly HostConfig?: { readonly Mounts: readonly Mount[]; readonly Binds?: readonly string[] };
   readonly Healthcheck?: { readonly Test?: readonly string[] };
 }
 
@@ -54,6 +54,8 @@ export class FakeDocker extends FakeEngine {
   /** Exit code that a container gets from a stop request. */
   exitCodeOfStop = 0;
   hasLiveRestore = false;
+  /** Further fields of `GET /info`. */
+  info: object = {};
   /** Start of the engine. All containers start on 2 January 2026. */
   startedAt = '2026-01-01T00:00:00Z';
   readonly #removals = new EventEmitter();
@@ -159,7 +161,8 @@ export class FakeDocker extends FakeEngine {
     if (request === 'POST /containers/create') {
       return this.#create(query.get('name') ?? '', body as FakeContainerRequest);
     }
-    if (request === 'GET /info') return [200, { LiveRestoreEnabled: this.hasLiveRestore }];
+    if (request === 'GET /info')
+      return [200, { LiveRestoreEnabled: this.hasLiveRestore, ...this.info }];
     if (request === 'GET /networks/bridge') return [200, { Created: this.startedAt }];
     if (request === 'GET /containers/json') return [200, this.#list(query.get('filters') ?? '{}')];
     if (request === 'POST /volumes/create') {

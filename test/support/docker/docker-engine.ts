@@ -1,8 +1,8 @@
 import type { ChildProcess } from 'node:child_process';
 import { once } from 'node:events';
-import { existsSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { chmodSync, existsSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { get } from 'node:http';
-import { join } from 'node:path';
+import { dirname, join } from 'node:path';
 import { json } from 'node:stream/consumers';
 import { setTimeout as delay } from 'node:timers/promises';
 import type { Lab, LabHost, Output } from '../lab/lab.ts';
@@ -29,6 +29,8 @@ export interface EngineOptions {
   readonly liveRestore?: boolean;
   /** True if the default bridge also has IPv6. False by default. */
   readonly ipv6?: boolean;
+  /** Turns `userns-remap` on, with these IDs of the host for a container's root. */
+  readonly remappedRoot?: { readonly uid: number; readonly gid: number };
   /** Address of the engine's DNS server. Defaults to the real host's DNS server. */
   readonly nameserver?: string;
   /** Images from docker-images.ts to import. Defaults to {@link BUSYBOX_IMAGE}. */
@@ -264,9 +266,21 @@ export class DockerEngine {
     const settings = {
       'live-restore': this.#isLiveRestore,
       ...(this.#options.ipv6 === true ? ipv6 : {}),
+      ...this.#remapUsers(),
       ...this.settings,
     };
     writeFileSync(join(this.folder, 'daemon.json'), JSON.stringify(settings));
+  }
+
+  /** Prepares the host for `userns-remap`, if that is wanted, and returns the setting. */
+  #remapUsers(): object {
+    const { remappedRoot } = this.#options;
+    if (remappedRoot === undefined) return {};
+    const etc = `/proc/${this.namespacesPid}/root/etc`;
+    writeFileSync(`${etc}/subuid`, `daemon:${remappedRoot.uid}:65536\n`);
+    writeFileSync(`${etc}/subgid`, `daemon:${remappedRoot.gid}:65536\n`);
+    chmodSync(dirname(this.folder), 0o711); // The engine demands a way to its data for that root.
+    return { 'userns-remap': 'daemon' };
   }
 
   #flags(): string[] {

@@ -80,7 +80,10 @@ export function dockerRuntime(deps: DockerTasksDeps, options: DockerTasksOptions
         },
         release: (networkId) => deps.networks.release(networkId),
       },
-      files: new DockerFiles({ log, run: runCommand, content, enginePid: pid }, filesDirectory),
+      files: new DockerFiles(
+        { log, run: runCommand, content, enginePid: pid, engineInfo: () => client.info() },
+        filesDirectory,
+      ),
       images: deps.images,
       logs: deps.logs,
       mountsOf: deps.mountsOf,
