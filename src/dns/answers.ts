@@ -1,11 +1,11 @@
 import type { Random } from '../core/capabilities.ts';
-import type { AddressData, EndpointEntry, ServiceEntry } from './index-entries.ts';
+import { type AddressData, EndpointEntry, type ServiceEntry } from './index-entries.ts';
 import type { Question } from './message-reader.ts';
 import type { NewRecord, RecordContent } from './message-writer.ts';
 import { isName, nameKey, reverseAddress } from './name.ts';
 import { RCODE, TYPE } from './protocol.ts';
 import { WEFT_DOMAIN, type ZonePort } from './zone.ts';
-import type { Match, Scope, Zones } from './zones.ts';
+import { type Match, type Scope, SUFFIX, type Zones } from './zones.ts';
 
 /** TTL of the DNS responses for weft's own names, both positive and negative. */
 export const LOCAL_TTL_SECONDS = 5;
@@ -28,7 +28,12 @@ export interface Client {
   readonly scope: Scope;
   /** IP address of the client, in canonical text form. */
   readonly address: string;
+  /** True for a container of the Docker Engine. */
+  readonly isContainer?: boolean;
 }
+
+/** Returns the tasks of a service that the client of a query gets. */
+type TasksOf = (service: ServiceEntry) => readonly EndpointEntry[];
 
 /**
  * Answers a question of class IN, or returns undefined for a name outside weft's zones. Shuffles
@@ -46,7 +51,10 @@ export function answerLocally(
   if (address !== undefined) {
     const owned = zones.owner(address, visible);
     if (owned === 'foreign') return undefined;
-    const target = owned === 'absent' ? undefined : nameIn(owned.owner, owned.network);
+    if (owned === 'absent') return negativeAnswer(question, RCODE.nxDomain);
+    // Docker's own servers name an endpoint without weft's domain, and a VIP not at all.
+    const isDockers = client.isContainer === true && owned.owner instanceof EndpointEntry;
+    const target = nameIn(owned.owner, owned.network, isDockers ? '' : SUFFIX);
     if (target === undefined) return negativeAnswer(question, RCODE.nxDomain);
     return records(question, TYPE.ptr, [{ kind: 'name', name: target }]);
   }
@@ -63,11 +71,25 @@ export function answerLocally(
     case 'node':
       return addresses(question, resolved.addresses, random);
     case 'found': {
-      const local = found(question, resolved.matches, random);
+      const local = found(question, resolved.matches, tasksFor(zones, client), random);
       const tasksOf = local.answers.length === 0 ? [] : ofEach(resolved.matches, bypassedServices);
       return tasksOf.length === 0 ? local : { ...local, tasksOf };
     }
   }
+}
+
+/**
+ * Gives every client the tasks that take new connections. A service's own tasks also get its
+ * starting ones, because the members of a cluster look for each other before they listen.
+ */
+function tasksFor(zones: Zones, { scope, address }: Client): TasksOf {
+  return ({ serving, starting, head }) => {
+    const sender = starting.length === 0 ? undefined : zones.sender(scope, address);
+    // A one-off task neither serves nor starts to, and so is a client like any other.
+    const isMember =
+      sender?.service === head.name && (sender.endpoint.serves || sender.endpoint.isStarting);
+    return isMember ? [...serving, ...starting] : serving;
+  };
 }
 
 /** Returns the names of the services whose tasks a DNS name resolves to. */
@@ -78,9 +100,14 @@ function bypassedServices({ named }: Match): readonly string[] {
   );
 }
 
-function found(question: Question, matches: readonly Match[], random: Random): LocalAnswer {
+function found(
+  question: Question,
+  matches: readonly Match[],
+  tasksOf: TasksOf,
+  random: Random,
+): LocalAnswer {
   if (matches.every(({ named }) => named.kind === 'ports')) {
-    const ports = matches.flatMap(portsOf);
+    const ports = matches.flatMap((match) => portsOf(match, tasksOf));
     const isEmptyNonTerminal = matches.some(
       ({ named }) => named.kind === 'ports' && named.port === undefined,
     );
@@ -89,23 +116,32 @@ function found(question: Question, matches: readonly Match[], random: Random): L
     if (question.type === TYPE.srv) return serviceRecords(question, ports, random);
     return negativeAnswer(question, RCODE.noError);
   }
-  return addresses(question, ofEach(matches, addressesOf), random);
+  const all = ofEach(matches, (match) => addressesOf(match, tasksOf));
+  return addresses(question, all, random);
 }
 
-/** A service resolves to its VIPs or, without any, to the backends that take new connections. */
-function addressesOf({ named }: Match): readonly AddressData[] {
+/** A service resolves to its VIPs or, without any, to its tasks. */
+function addressesOf({ named }: Match, tasksOf: TasksOf): readonly AddressData[] {
   if (named.kind === 'ports') return [];
   if (named.kind === 'endpoints') {
-    const serving = named.endpoints.filter(({ endpoint }) => endpoint.serves);
-    // A task's own name still resolves while it is excluded from its service's load balancing.
-    const list = serving.length > 0 ? serving : named.endpoints;
-    return ofEach(list, (entry) => entry.addresses);
+    return ofEach(holdersOf(named.endpoints), (entry) => entry.addresses);
   }
   return ofEach(named.services, (service) =>
     named.kind === 'services' && service.head.vips.length > 0
       ? service.vips
-      : ofEach(service.serving, (entry) => entry.addresses),
+      : ofEach(tasksOf(service), (entry) => entry.addresses),
   );
+}
+
+/**
+ * Selects among the endpoints that share a name, such as a host name during an update: those that
+ * serve, or else those that will. A task's own name also resolves while it stops.
+ */
+function holdersOf(endpoints: readonly EndpointEntry[]): readonly EndpointEntry[] {
+  const serving = endpoints.filter(({ endpoint }) => endpoint.serves);
+  if (serving.length > 0) return serving;
+  const starting = endpoints.filter(({ endpoint }) => endpoint.isStarting);
+  return starting.length > 0 ? starting : endpoints;
 }
 
 /** Works like `flatMap`, but avoids the copy in the common case of a single item. */
@@ -134,15 +170,15 @@ interface ServingPort {
   readonly entry: EndpointEntry;
 }
 
-function portsOf({ network, named }: Match): readonly ServingPort[] {
+function portsOf({ network, named }: Match, tasksOf: TasksOf): readonly ServingPort[] {
   if (named.kind !== 'ports' || named.port === undefined) return [];
   const { port, protocol } = named;
   const matchesQuery = (one: ZonePort): boolean =>
     one.protocol === protocol && (nameKey(one.name ?? '') === port || String(one.port) === port);
   return named.services.flatMap((service) => {
     const numbers = new Set(service.head.ports.filter(matchesQuery).map((one) => one.port));
-    return service.serving.flatMap((entry) => {
-      const target = nameIn(entry, network);
+    return tasksOf(service).flatMap((entry) => {
+      const target = nameIn(entry, network, SUFFIX);
       return target === undefined
         ? []
         : [...numbers].map((number) => ({ port: number, target, entry }));
@@ -171,14 +207,15 @@ function serviceRecords(
   return { ...records(question, TYPE.srv, contents), additionals };
 }
 
-/** Returns `NAME.NETWORK.weft` for an endpoint or service, if that name is valid. */
+/** Returns `NAME.NETWORK` with a suffix for an endpoint or service, if that name is valid. */
 function nameIn(
   owner: ServiceEntry | EndpointEntry,
   network: { readonly domain: string | undefined },
+  suffix: string,
 ): string | undefined {
   const { mainName } = owner;
   if (mainName === undefined || network.domain === undefined) return undefined;
-  const name = `${mainName}.${network.domain}.${WEFT_DOMAIN}`;
+  const name = `${mainName}.${network.domain}${suffix}`;
   return isName(name) ? name : undefined;
 }
 
@@ -203,7 +240,7 @@ function negativeAnswer(question: Question, rcode: number): LocalAnswer {
 
 /** Returns the owner of a negative response's SOA (RFC 2308 section 3): `weft`, or the name. */
 function zoneOf(name: string): string {
-  return nameKey(name).endsWith(`.${WEFT_DOMAIN}`) ? WEFT_DOMAIN : name;
+  return nameKey(name).endsWith(SUFFIX) ? WEFT_DOMAIN : name;
 }
 
 function zoneRecord(name: string): NewRecord {

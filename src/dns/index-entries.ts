@@ -73,6 +73,7 @@ export class ServiceEntry {
   /** Backends of the service, keyed by {@link NumberedEndpoint.id}. */
   readonly endpoints: Map<number, EndpointEntry> = new Map();
   #serving: readonly EndpointEntry[] | undefined;
+  #starting: readonly EndpointEntry[] | undefined;
 
   constructor(head: ServiceHead) {
     this.#head = head;
@@ -99,14 +100,21 @@ export class ServiceEntry {
     return this.#serving;
   }
 
+  /** Tasks of the service that are not ready yet. */
+  get starting(): readonly EndpointEntry[] {
+    this.#starting ??= [...this.endpoints.values()].filter(({ endpoint }) => endpoint.isStarting);
+    return this.#starting;
+  }
+
   /** Name for PTR records. Undefined if the service's name is not valid in DNS. */
   get mainName(): string | undefined {
     return nameOf(this.#head.name);
   }
 
-  /** Invalidates {@link serving}. Must be called after the endpoints change. */
+  /** Invalidates {@link serving} and {@link starting}. Must be called after the endpoints change. */
   changed(): void {
     this.#serving = undefined;
+    this.#starting = undefined;
   }
 
   nameKeys(): readonly string[] {

@@ -6,11 +6,13 @@ export interface ResolvConf {
   /** Addresses from the `nameserver` lines of resolv.conf, not validated. */
   readonly nameservers: readonly string[];
   readonly search: readonly string[];
+  readonly options: readonly string[];
 }
 
 /** Parses a `resolv.conf` file. Ignores unknown lines, as libc does. */
 export function parseResolvConf(text: string): ResolvConf {
   const nameservers: string[] = [];
+  const options: string[] = [];
   let search: readonly string[] = [];
   for (const line of text.split('\n')) {
     const [keyword, ...values] = line
@@ -18,9 +20,10 @@ export function parseResolvConf(text: string): ResolvConf {
       .trim()
       .split(/\s+/);
     if (keyword === 'nameserver') nameservers.push(...values.slice(0, 1));
+    else if (keyword === 'options') options.push(...values);
     else if (keyword === 'search' || keyword === 'domain') search = values; // In resolv.conf, the last `search` or `domain` line wins.
   }
-  return { nameservers, search };
+  return { nameservers, search, options };
 }
 
 /** Checks for only systemd-resolved stubs. Another file then lists the real resolvers. */

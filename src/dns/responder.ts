@@ -23,6 +23,8 @@ export interface Sender extends Client {
   readonly port: number;
   /** Selects names to forward even if weft's zones, which otherwise come first, contain them. */
   readonly isForeign?: (name: string) => boolean;
+  /** True if its queries are forwarded from its own namespace, and so reach only what it can reach. */
+  readonly hasOwnServers?: boolean;
 }
 
 export type DropReason = 'short' | 'response' | 'reflection';
@@ -124,7 +126,8 @@ export class Responder {
     // Forward only queries with the RD flag. Refusing the rest prevents cache snooping.
     if (!isRecursive) return fail(RCODE.refused);
     // Any other error would end a resolver's search list, and make musl wait for its timeout.
-    if (!isForeign && this.isConfined(from)) return fail(RCODE.nxDomain);
+    if (!isForeign && from.hasOwnServers !== true && this.isConfined(from))
+      return fail(RCODE.nxDomain);
     const { name } = query.question;
     const isSingle = name !== '' && !name.includes('.');
     return isSingle && !this.forwardsSingleLabels

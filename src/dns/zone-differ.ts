@@ -162,6 +162,6 @@ function headOf({ name, aliases, vips, ports }: ZoneService): string {
   return JSON.stringify([name, aliases, vips, ports]);
 }
 
-function contentOf({ names, addresses, serves }: ZoneEndpoint): string {
-  return JSON.stringify([names, addresses, serves]);
+function contentOf({ names, addresses, serves, isStarting }: ZoneEndpoint): string {
+  return JSON.stringify([names, addresses, serves, isStarting]);
 }

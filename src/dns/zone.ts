@@ -7,12 +7,14 @@ export const WEFT_DOMAIN = 'weft';
 
 /** Task or container on one network, with the data that its DNS records need. */
 export interface ZoneEndpoint {
-  /** The task's name, or the container's name and aliases. Lookups ignore case. */
+  /** Name of the task or container, followed by its host name and aliases. Lookups ignore case. */
   readonly names: readonly string[];
   /** Addresses of the endpoint: IPv4, IPv6, or both. */
   readonly addresses: readonly Ip[];
-  /** True if it may get new connections. Lookups of a service return only such endpoints. */
+  /** True if it may get new connections. A service's clients get only such endpoints. */
   readonly serves: boolean;
+  /** True if it is not ready yet. The tasks of its own service get it too, to find their peers. */
+  readonly isStarting?: true;
 }
 
 /** Port of a service, published in SRV records (RFC 2782). */

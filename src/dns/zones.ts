@@ -1,5 +1,5 @@
-import { formatIp, type Ip } from '../core/net/ip.ts';
-import { type AddressData, addressData } from './index-entries.ts';
+import { formatIp, type Ip, parseIp } from '../core/net/ip.ts';
+import { type AddressData, addressData, EndpointEntry } from './index-entries.ts';
 import { nameKey, nameOf, parentsOf } from './name.ts';
 import { type Named, NetworkIndex, type Owner } from './network-index.ts';
 import { WEFT_DOMAIN, type ZoneChange, type ZoneNode } from './zone.ts';
@@ -28,7 +28,7 @@ export type Resolved =
   | { readonly kind: 'node'; readonly addresses: readonly AddressData[] }
   | { readonly kind: 'empty' | 'absent' | 'foreign' };
 
-const SUFFIX = `.${WEFT_DOMAIN}`;
+export const SUFFIX: string = `.${WEFT_DOMAIN}`;
 
 /**
  * Store of all DNS names on this node. A container sees the names of its own networks, and the host
@@ -78,6 +78,13 @@ export class Zones {
     }
     const ids = new Set([scope.networkId, ...others]);
     return [...ids].flatMap((id) => this.#networks.get(id) ?? []);
+  }
+
+  /** Returns the task or container that sends a query. The host and its programs are none. */
+  sender(scope: Scope, client: string): EndpointEntry | undefined {
+    if (scope.kind === 'host') return undefined;
+    const owner = this.#networks.get(scope.networkId)?.owner(parseIp(client));
+    return owner instanceof EndpointEntry ? owner : undefined;
   }
 
   /** Resolves a lowercase DNS name on the networks that the client may see. */

@@ -336,6 +336,8 @@ export class Node {
       log: scope.log,
       announce: (key, value) => slowStart.announce(key, value),
       nextPortId: () => this.#nextPortId++,
+      // A program may look itself up with its first instruction.
+      onStarting: () => this.names?.flush(),
       onGone: ({ id, name }) => {
         if (this.features.all.some((one) => one.interfaceGone?.(id))) return;
         scope.log.warn({ task: name }, 'interface of a task is gone');

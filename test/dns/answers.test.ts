@@ -39,6 +39,16 @@ const NETWORKS: readonly ZoneNetwork[] = [
           endpoint('web.3.ccc', '10.0.1.13 fd00:1::d', false),
         ],
       }),
+      service('peers', {
+        ports: [{ protocol: 'tcp', port: 7000 }],
+        endpoints: [
+          endpoint('peers.1.old one', '10.0.1.51'),
+          { ...endpoint('peers.1.new one', '10.0.1.52', false), isStarting: true },
+          endpoint('peers.2.old two', '10.0.1.53', false),
+          { ...endpoint('peers.2.new two', '10.0.1.54', false), isStarting: true },
+          endpoint('peers.run.once', '10.0.1.55', false),
+        ],
+      }),
       service('store', {
         aliases: ['db', 'shared', 'Store.example.com', 'web.front_end'],
         endpoints: [endpoint('store.1.ddd', '10.0.1.21'), endpoint('store.2.eee', '10.0.1.22')],
@@ -87,9 +97,15 @@ function zonesOf(networks: readonly ZoneNetwork[]): Zones {
   return zones;
 }
 
-function ask(name: string, scope: Scope, shape: QueryShape = {}, address = '10.0.1.99') {
+function ask(
+  name: string,
+  scope: Scope,
+  shape: QueryShape = {},
+  address = '10.0.1.99',
+  isContainer = false,
+) {
   const responder = new Responder(zonesOf(NETWORKS), seeded(1));
-  const from: Sender = { scope, address, port: 40_000, transport: 'udp' };
+  const from: Sender = { scope, address, port: 40_000, transport: 'udp', isContainer };
   const reaction = responder.react(query(name, { edns: UDP_BYTES_MAX, ...shape }), from);
   if (reaction.kind !== 'answer') return reaction.kind;
   const { rcode, answers } = summarize(reaction.bytes);
@@ -204,6 +220,38 @@ test('DNS queries from the host resolve all services, but only unambiguous endpo
   t.equal(ask('lonely', HOST), '10.0.2.42');
   t.equal(ask('redis', HOST), 'foreign');
   t.equal(ask('redis.front_end', HOST), '10.0.2.41');
+  t.end();
+});
+
+test("only a service's own tasks see its starting tasks", (t) => {
+  const sorted = (name: string, client: string, shape: QueryShape = {}) =>
+    String(ask(name, BACKEND, shape, client))
+      .split(', ')
+      .sort();
+  const members = ['10.0.1.51', '10.0.1.52', '10.0.1.54'];
+  for (const name of ['tasks.peers', 'peers', 'tasks.peers.backend']) {
+    t.same(sorted(name, '10.0.1.51'), members, `${name} for a ready task`);
+    t.same(sorted(name, '10.0.1.54'), members, `${name} for a starting task`);
+    t.same(sorted(name, '10.0.1.55'), ['10.0.1.51'], `${name} for a one-off task`);
+    t.same(sorted(name, '10.0.1.11'), ['10.0.1.51'], `${name} for another service`);
+  }
+  t.equal(sorted('_7000._tcp.peers', '10.0.1.52', { type: 'srv' }).length, 3);
+  t.equal(sorted('_7000._tcp.peers', '10.0.1.11', { type: 'srv' }).length, 1);
+  t.end();
+});
+
+test('a shared host name leads to the tasks that serve, or else to those that start', (t) => {
+  t.equal(ask('one', BACKEND), '10.0.1.51');
+  t.equal(ask('two', BACKEND), '10.0.1.54');
+  t.equal(ask('peers.2.old', BACKEND), '10.0.1.53', 'a stopping task keeps its own name');
+  t.end();
+});
+
+test("a container gets Docker's form of an endpoint's reverse name", (t) => {
+  const reverse = (name: string) => ask(name, BACKEND, { type: 'ptr' }, '10.0.1.41', true);
+  t.equal(reverse('51.1.0.10.in-addr.arpa'), 'peers.1.old.backend');
+  t.equal(ask('peers.1.old.backend', BACKEND), '10.0.1.51', 'which resolves in turn');
+  t.equal(reverse('2.1.0.10.in-addr.arpa'), 'web.backend.weft');
   t.end();
 });
 

@@ -48,8 +48,9 @@ nameserver fe80::1%eth0`;
   t.same(parseResolvConf(text), {
     nameservers: ['192.0.2.1', '2001:db8::1', 'fe80::1%eth0'],
     search: ['corp.example', 'lab.example'],
+    options: ['ndots:2'],
   });
-  t.same(parseResolvConf(''), { nameservers: [], search: [] });
+  t.same(parseResolvConf(''), { nameservers: [], search: [], options: [] });
   const stub = parseResolvConf('nameserver 127.0.0.53\n');
   t.equal(hasOnlyStubs(stub), true);
   t.equal(hasOnlyStubs(parseResolvConf('nameserver 127.0.0.53\nnameserver 192.0.2.1')), false);

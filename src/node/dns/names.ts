@@ -8,6 +8,7 @@ import type {
   TaskAssignment,
 } from '../../protocol/session-protocol.ts';
 import type { EndpointIndex } from '../gossip/endpoint-index.ts';
+import { searchOrder } from './search-order.ts';
 import type { DnsServer, DnsServerOptions } from './server/dns-server.ts';
 import type { EngineResolver } from './server/engine-resolvers.ts';
 import type { DnsListen, DnsListenState } from './server/listen-set.ts';
@@ -223,10 +224,10 @@ export class Names {
   }
 }
 
-/** Returns the networks of each local multihomed task or container, by each of its addresses. */
+/** Returns the networks of each local multihomed client in the order of search, by its addresses. */
 function multihomedClientsOf(
   view: EndpointIndex,
-  { tasks = [] }: NamesSources,
+  { networks, tasks = [] }: NamesSources,
 ): Map<string, readonly string[]> {
   const own = [...view.own()];
   const taken = new Set<Ip>(own.map(({ address }) => address));
@@ -234,10 +235,9 @@ function multihomedClientsOf(
   const expected = tasks
     .filter(({ desiredState, attachments }) => desiredState === 'running' && attachments.length > 1)
     .flatMap(({ id, attachments }) =>
-      attachments.map(({ networkId, address, address6 }, index) => ({
+      attachments.map(({ networkId, address, address6 }) => ({
         taskId: id,
         networkId,
-        primary: index === 0,
         address: parseIp(address),
         address6: address6 === undefined ? undefined : parseIp(address6),
       })),
@@ -245,10 +245,14 @@ function multihomedClientsOf(
     .filter(({ address }) => !taken.has(address));
   const byOwner = Map.groupBy([...own, ...expected], ({ taskId }) => taskId);
   const clients = new Map<string, readonly string[]>();
-  for (const records of byOwner.values()) {
+  const taskById = new Map(tasks.map((task) => [task.id, task]));
+  const networkById = new Map(networks.map((network) => [network.id, network]));
+  for (const [ownerId, records] of byOwner) {
     if (records.length < 2) continue;
-    const sorted = records.toSorted((a, b) => Number(b.primary) - Number(a.primary));
-    const networkIds = sorted.map(({ networkId }) => networkId);
+    const networkIds = records
+      .map(({ networkId: id }) => networkById.get(id) ?? { id, name: '' })
+      .sort(searchOrder(taskById.get(ownerId)))
+      .map(({ id }) => id);
     for (const { address, address6 } of records) {
       clients.set(formatIp(address), networkIds);
       if (address6 !== undefined) clients.set(formatIp(address6), networkIds);

@@ -196,7 +196,9 @@ export class ZoneBuilder {
       .map((one) => {
         const { names = [], address, address6 } = one.record;
         const addresses: Ip[] = address6 === undefined ? [address] : [address, address6];
-        return { names, addresses, serves: hasWeight(one.record) && isEligible(one) };
+        const serves = hasWeight(one.record) && isEligible(one);
+        const isStarting = one.record.state === 'warm' && !one.by.isSilent;
+        return { names, addresses, serves, ...(isStarting && { isStarting }) };
       });
   }
 

@@ -230,7 +230,8 @@ function ownerOf(task: TaskAssignment): EndpointOwner {
   return {
     named: namedTask(task),
     serviceId,
-    names: [task.name],
+    // A one-off task has its service's host name, but must not get that name's clients.
+    names: task.hostname === undefined || task.isOneOff ? [task.name] : [task.name, task.hostname],
     ...(first === undefined ? {} : { primaryNetworkId: first.networkId }),
   };
 }

@@ -36,6 +36,8 @@ export interface EndpointPortsDeps extends InterfacesDeps {
   readonly host: InterfacesIo;
   /** Sets one of this node's entries in the endpoint table. Undefined deletes it. */
   readonly announce: (key: string, value: Json | undefined) => void;
+  /** Called after the announcement of an owner whose program is about to start. */
+  readonly onStarting: () => void;
   /** Returns a new switch port id. Ids are never reused. */
   readonly nextPortId: () => number;
   /** Called if another process deletes an endpoint's interface, or its namespace vanishes. */
@@ -140,6 +142,7 @@ export class EndpointPorts {
   expect(owner: EndpointOwner): void {
     const entry = this.#entries.get(owner.named.id) ?? newEntry(owner);
     this.#entries.set(owner.named.id, entry);
+    entry.owner = owner; // An endpoint that was restored first knows only the saved part.
     entry.isExpected = true;
   }
 
@@ -252,6 +255,7 @@ export class EndpointPorts {
     entry.state = state;
     entry.reserve = reserve;
     this.#publish(entry);
+    if (state === 'warm') this.#deps.onStarting();
   }
 
   closePorts(ownerId: string, closedPorts: readonly PortRange[]): void {
