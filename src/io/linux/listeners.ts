@@ -2,6 +2,7 @@ import { existsSync } from 'node:fs';
 import { readdir, readFile, readlink } from 'node:fs/promises';
 import { IPV6_BYTES } from '../../core/net/ip.ts';
 import type { PortName } from '../../protocol/docker/service-spec.ts';
+import { ENGINE_RESOLVER } from '../docker/embedded-dns.ts';
 import { type NetlinkSocket, withNetlink } from '../routing/netlink.ts';
 import { AF_INET, AF_INET6, IPPROTO_TCP } from './kernel-constants.ts';
 import { readNetFile } from './net-files.ts';
@@ -238,17 +239,25 @@ export async function tcpListeningPorts(
   return (await tcpListeners(netnsPath, lend)).map(({ port }) => port);
 }
 
+export interface TcpListener {
+  readonly port: number;
+  /** Connections that await accept(2). */
+  readonly unaccepted: number;
+  readonly isLoopback: boolean;
+  /** True for Docker's embedded DNS server, which listens in each container's namespace. */
+  readonly isEngineResolver: boolean;
+}
+
 /** Uses sock_diag(7), which needs `tcp_diag`. /proc/net/tcp would also scan all connections. */
-export async function tcpListeners(
-  netnsPath?: string,
-  lend?: Lend,
-): Promise<{ port: number; unaccepted: number; isLoopback: boolean }[]> {
+export async function tcpListeners(netnsPath?: string, lend?: Lend): Promise<TcpListener[]> {
   return (await tcpSockets([TCP_LISTEN], netnsPath, lend)).map((view) => {
     const address = new Uint8Array(view.buffer, view.byteOffset + ADDRESS_OFFSET, IPV6_BYTES);
+    const isIpv4 = view.getUint8(0) === AF_INET;
     return {
       port: view.getUint16(PORT_OFFSET),
       unaccepted: view.getUint32(QUEUE_OFFSET, true),
-      isLoopback: view.getUint8(0) === AF_INET ? address[0] === 127 : IPV6_LOOPBACK.equals(address),
+      isLoopback: isIpv4 ? address[0] === 127 : IPV6_LOOPBACK.equals(address),
+      isEngineResolver: isIpv4 && address.subarray(0, 4).join('.') === ENGINE_RESOLVER,
     };
   });
 }

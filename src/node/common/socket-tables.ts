@@ -1,4 +1,5 @@
 import { readFile } from 'node:fs/promises';
+import { ENGINE_RESOLVER } from '../../io/docker/embedded-dns.ts';
 import {
   type Connection,
   dynamicPortRange,
@@ -8,12 +9,14 @@ import {
   portActivityIn,
   portHolders,
   possiblyHeld,
+  type TcpListener,
   tcpConnections,
   tcpListeners,
 } from '../../io/linux/listeners.ts';
 import type { Lend } from '../../io/linux/netns-descriptors.ts';
 
 export interface Listening {
+  /** Ports of the task's own programs. */
   readonly all: readonly number[];
   /** Ports that are not only bound to a loopback address, in ascending order. */
   readonly reachable: readonly number[];
@@ -49,7 +52,7 @@ async function listeningOf(processDirectory: string, lend?: Lend): Promise<Liste
   if (listeners === undefined) return undefined;
   const reachable = new Set(listeners.flatMap(({ port, isLoopback }) => (isLoopback ? [] : port)));
   return {
-    all: listeners.map(({ port }) => port),
+    all: listeners.flatMap(({ port, isEngineResolver }) => (isEngineResolver ? [] : port)),
     reachable: [...reachable].sort((a, b) => a - b),
   };
 }
@@ -60,12 +63,16 @@ async function listeningOf(processDirectory: string, lend?: Lend): Promise<Liste
  */
 async function listenersFromFiles(
   processDirectory: string,
-): Promise<{ port: number; isLoopback: boolean }[] | undefined> {
+): Promise<Omit<TcpListener, 'unaccepted'>[] | undefined> {
   const texts = await readTcpTables(processDirectory);
   if (texts.every((text) => text === undefined)) return undefined;
   return texts
     .flatMap((text) => parseListeners('tcp', text ?? ''))
-    .map(({ port, address }) => ({ port, isLoopback: /^(127\.|(0:){7}1$)/.test(address) }));
+    .map(({ port, address }) => ({
+      port,
+      isLoopback: /^(127\.|(0:){7}1$)/.test(address),
+      isEngineResolver: address === ENGINE_RESOLVER,
+    }));
 }
 
 function readTcpTables(processDirectory: string): Promise<(string | undefined)[]> {

@@ -146,8 +146,6 @@ export interface FollowOptions {
   readonly report: (readiness: Readiness) => void;
   /** Receives each change of {@link Listening.reachable}. The polls then last until the task exits. */
   readonly onListens?: (ports: readonly number[]) => void;
-  /** Called after each poll and its report. */
-  readonly onPoll?: () => void;
   readonly signal: AbortSignal;
 }
 
@@ -163,7 +161,7 @@ export async function followReadiness(
 
 async function poll(
   read: () => Promise<Listening | undefined>,
-  { ports, served, isActive, report, onListens, onPoll, signal }: FollowOptions,
+  { ports, served, isActive, report, onListens, signal }: FollowOptions,
 ): Promise<void> {
   const beganMs = performance.now();
   let partlySinceMs: number | undefined;
@@ -195,7 +193,6 @@ async function poll(
       report(readiness);
       reported = readiness;
     }
-    onPoll?.();
     isComplete ||= isServing && readiness.closed.length === 0;
     if (isComplete && onListens === undefined) return;
     const limitMs = isComplete ? COMPLETE_INTERVAL_MS_MAX : POLL_INTERVAL_MS_MAX;

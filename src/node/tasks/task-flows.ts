@@ -71,8 +71,6 @@ export interface UnusedOptions {
 
 interface PortCheck {
   readonly ready: Promise<void>;
-  /** Resolves once the first poll has had its effect. */
-  readonly polled: Promise<void>;
   isReady: boolean;
   readonly end: AbortController;
 }
@@ -96,24 +94,18 @@ export class TaskFlows {
 
   /**
    * Delays the state `running` of a started task until the task listens on the ports that its
-   * service's other tasks serve. An update stops the next old task only after that state.
+   * service's other tasks serve. The first task of a service with a published TCP port must listen on
+   * any port. An update stops the next old task only after that state.
    *
-   * @param isHealthy - True after a passed health check. Such a task probably listens, so even the
-   *   first of its service waits for one poll, and then gets flows as soon as it is `running`.
    * @returns undefined if the task need not wait
    */
-  untilListening(
-    task: TaskAssignment,
-    directory: string,
-    isHealthy = false,
-  ): Promise<unknown> | undefined {
+  untilListening(task: TaskAssignment, directory: string): Promise<unknown> | undefined {
     const { view, delayStart } = this.#deps;
-    const isAlone = expectedPorts(view, task, this.#publishedTargets(task)).size === 0;
-    if (isAlone && isHealthy && this.#publishedTargets(task).length > 0) {
-      return Promise.resolve(delayStart(task)).then(() => this.#follow(task, directory).polled);
+    const published = this.#publishedTargets(task);
+    if (expectedPorts(view, task, published).size > 0) {
+      return Promise.all([this.#follow(task, directory).ready, this.#draining.introduce(task)]);
     }
-    if (isAlone) return delayStart(task);
-    return Promise.all([this.#follow(task, directory).ready, this.#draining.introduce(task)]);
+    return published.length > 0 ? this.#follow(task, directory).ready : delayStart(task);
   }
 
   /**
@@ -179,8 +171,7 @@ export class TaskFlows {
     const { served, isActive } = announcedOf(view, task, ports);
     const { promise: ready, resolve } = Promise.withResolvers<void>();
     const isReady = isActive || ports.length + served().size === 0;
-    const firstPoll = Promise.withResolvers<void>();
-    const check = { ready, polled: firstPoll.promise, isReady, end: new AbortController() };
+    const check = { ready, isReady, end: new AbortController() };
     this.#checks.set(task.id, check);
     const signal = AbortSignal.any([this.#deps.signal, check.end.signal]);
     const prepared = isActive ? undefined : this.#deps.delayStart(task);
@@ -201,10 +192,8 @@ export class TaskFlows {
         if (readiness.isReady) admit();
       },
       onListens: (listens) => setListens(task.id, listens),
-      onPoll: firstPoll.resolve,
       signal,
     }).then(async () => {
-      firstPoll.resolve();
       // The task has exited, or its sockets are unreadable. An exit aborts the signal.
       await pause(READY_TIMEOUT_MS, signal);
       if (!signal.aborted) admit();
