@@ -118,7 +118,7 @@ export const CLUSTER_GROUPS = [
   ['e2e/network/idle-connections', 'e2e/services/lost-tasks'],
   [
     'e2e/docker/docker-{forwarding,network,tasks}',
-    'e2e/docker/{host-config,labels,private-registry}',
+    'e2e/docker/{host-config,labels,private-registry,task-names}',
   ],
 ];
 
@@ -232,7 +232,7 @@ export const SUITES = {
     repeats: [
       'e2e/docker/docker-{api,forwarding,names,network,plugin,story,tasks}',
       'e2e/docker/{exec,front-ends,host-config,labels,private-registry,templates,tool-socket}',
-      'e2e/docker/slow-engine',
+      'e2e/docker/{slow-engine,task-names}',
     ],
     runs: 'ci',
     stage: 'parallel',

@@ -8,6 +8,7 @@ export interface LeasedAddress {
 
 /** Endpoint that the engine will soon request for a local task, with its assigned address. */
 export interface ExpectedEndpoint extends LeasedAddress {
+  readonly containerId?: string;
   readonly owner: {
     readonly id: string;
     readonly name: string;

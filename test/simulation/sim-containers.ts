@@ -13,6 +13,7 @@ import type { DockerFiles } from '../../src/runtime/docker/docker-files.ts';
 import type { DockerImages } from '../../src/runtime/docker/docker-images.ts';
 import { DockerRuntime } from '../../src/runtime/docker/docker-runtime.ts';
 import { DockerVolumes } from '../../src/runtime/docker/docker-volumes.ts';
+import type { ResolverFiles } from '../../src/runtime/docker/resolver-files.ts';
 import { TASK_LABEL } from '../../src/runtime/docker/swarm-tasks.ts';
 import { VolumeJournal } from '../../src/runtime/docker/volume-journal.ts';
 import type { LogBounds } from '../../src/runtime/log-bounds.ts';
@@ -93,6 +94,7 @@ function runtimeOf(
       ...{ clock: scope.clock, log: scope.log, client, watcher },
       networks: { ensure: async (name) => ({ name, nameservers: [] }), release: nothing },
       files: standIn<DockerFiles>({ write: async () => [], remove: nothing, sweep: nothing }),
+      resolvers: standIn<ResolverFiles>({ write: async () => [], sweep: nothing }),
       images: standIn<DockerImages>({ fetch: nothing }),
       logs: standIn<LogBounds>({ apply: async (container: object) => container }),
       volumes: new DockerVolumes({ scope, client, watcher, journal, enginePid: () => 0 }),

@@ -3,6 +3,7 @@ import { invariant } from '../../core/invariant.ts';
 import { check, close, open, setns, setsockopt, socket } from './ffi.ts';
 import {
   AF_INET,
+  AF_INET6,
   CLONE_NEWNET,
   O_CLOEXEC,
   SOCK_CLOEXEC,
@@ -115,13 +116,23 @@ export function openWanted(wanted: Wanted): Opened {
  * can match `mark` (`SO_MARK`). Throws a `SyscallError` if the namespace is gone. Not for the main
  * thread.
  */
-export function openSocketIn(netnsPath: string, transport: 'udp' | 'tcp', mark: number): number {
-  return runInNetns(netnsPath, () => openMarked(transport, mark));
+export function openSocketIn(netnsPath: string, kind: SocketKind): number {
+  return runInNetns(netnsPath, () => openMarked(kind));
 }
 
-function openMarked(transport: 'udp' | 'tcp', mark: number): number {
+export interface SocketKind {
+  readonly transport: 'udp' | 'tcp';
+  readonly isIpv6: boolean;
+  readonly mark: number;
+}
+
+function openMarked({ transport, isIpv6, mark }: SocketKind): number {
   const type = (transport === 'udp' ? SOCK_DGRAM : SOCK_STREAM) | SOCK_NONBLOCK | SOCK_CLOEXEC;
-  const fd = check(socket(AF_INET, type, 0), 'socket', 'open a socket in a network namespace');
+  const fd = check(
+    socket(isIpv6 ? AF_INET6 : AF_INET, type, 0),
+    'socket',
+    'open a socket in a network namespace',
+  );
   try {
     check(setsockopt(fd, SOL_SOCKET, SO_MARK, option(mark), 4), 'setsockopt', 'mark a socket');
     return fd;

@@ -222,6 +222,8 @@ export function renderRedirect(redirect: NameRedirect | undefined): string {
 }
 
 const DNS = 'meta l4proto { tcp, udp } th dport 53';
+/** Match of the queries that weft has not itself sent from the container's namespace. */
+const NOT_OURS = `meta mark != 0x${ENGINE_RESOLVER_MARK.toString(16)}`;
 
 /**
  * Renders the rules that send replies to UDP clients back through the interface. A socket without
@@ -271,11 +273,11 @@ function ofEngine(
   const out: string[] = [];
   const post: string[] = [];
   if (servers4.length > 0) {
-    out.push(`ip daddr { ${servers4.join(', ')} } ${DNS} dnat ip to ${to4}`);
+    out.push(`ip daddr { ${servers4.join(', ')} } ${NOT_OURS} ${DNS} dnat ip to ${to4}`);
     post.push(`ip daddr ${to4} ${DNS} snat ip to ${from4}`);
   }
   if (servers6.length > 0 && gateway6 !== undefined && address6 !== undefined) {
-    out.push(`ip6 daddr { ${servers6.join(', ')} } ${DNS} dnat ip6 to ${gateway6}`);
+    out.push(`ip6 daddr { ${servers6.join(', ')} } ${NOT_OURS} ${DNS} dnat ip6 to ${gateway6}`);
     post.push(`ip6 daddr ${gateway6} ${DNS} snat ip6 to ${address6}`);
   }
   if (out.length === 0) return undefined;
@@ -296,14 +298,13 @@ function ofEngine(
  */
 function ofContainer({ device, gateway, address }: NameRedirect): string {
   const [to, from] = [formatIpv4(gateway), formatIpv4(address)];
-  const mark = `0x${ENGINE_RESOLVER_MARK.toString(16)}`;
   const set = (name: string, seconds: number): string =>
     `  set ${name} {\n    type ipv4_addr; size 16; flags dynamic,timeout; timeout ${seconds}s;\n  }\n`;
   return [
     set('asked', UNANSWERED_RETRY_SECONDS),
     set('recent', UNANSWERED_SECONDS),
     baseChain('output', 'nat hook output priority -101', [
-      `ip daddr ${ENGINE_RESOLVER} meta mark != ${mark} ${DNS} jump ask`,
+      `ip daddr ${ENGINE_RESOLVER} ${NOT_OURS} ${DNS} jump ask`,
     ]),
     chain('ask', [
       'ip daddr @asked ip daddr != @recent return',

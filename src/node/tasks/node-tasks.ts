@@ -141,8 +141,10 @@ export class NodeTasks {
     const { named, serviceId, names } = expected.owner;
     const { id, name, aliases = [] } = named;
     const { address6 } = expected.assigned;
+    const containerId = this.#runtimes.docker?.containerId(id);
     return {
       address,
+      ...(containerId === undefined ? {} : { containerId }),
       ...(address6 === undefined ? {} : { address6 }),
       owner: { id, name, aliases, serviceId, names },
     };

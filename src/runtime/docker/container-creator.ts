@@ -17,6 +17,7 @@ import type { DockerImages } from './docker-images.ts';
 import type { DockerTask } from './docker-task.ts';
 import type { DockerOwner, DockerTasks } from './docker-tasks.ts';
 import type { DockerVolumes } from './docker-volumes.ts';
+import type { ResolverFiles } from './resolver-files.ts';
 import { TASK_LABEL } from './swarm-tasks.ts';
 
 /** Docker networks that represent the cluster's overlay networks on this node. */
@@ -32,6 +33,7 @@ export interface ContainerCreatorDeps {
   readonly client: RunClient;
   readonly networks: EngineNetworks;
   readonly files: DockerFiles;
+  readonly resolvers: ResolverFiles;
   readonly images: DockerImages;
   readonly logs: LogBounds;
   readonly tasks: DockerTasks;
@@ -70,7 +72,8 @@ export class ContainerCreator {
     await abortable(this.#deps.images.fetch(container), signal);
     const logged = await this.#deps.logs.apply(container);
     const takesAllNetworks = await client.takesAllNetworks();
-    const place = { ...this.#owner, networks, files: mounted, takesAllNetworks };
+    const resolver = await this.#deps.resolvers.write(assignment, networks[0]?.nameservers[0]);
+    const place = { ...this.#owner, networks, files: [...mounted, ...resolver], takesAllNetworks };
     const mounts = volumes.labelMounts(assignment, this.#deps.mountsOf(container));
     await volumes.verify(assignment);
     for (const volume of volumeRequests(mounts)) await client.createVolume(volume);

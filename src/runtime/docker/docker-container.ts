@@ -25,7 +25,7 @@ const NODE_LABEL = 'com.docker.swarm.node.id';
 export interface TaskEngineNetwork {
   /** Name of the network in the Docker Engine. */
   readonly name: string;
-  /** Addresses of the network's DNS servers, which are its gateway addresses. */
+  /** Addresses of the network's DNS servers, which are its gateways. Empty if weft serves no DNS. */
   readonly nameservers: readonly string[];
 }
 
@@ -37,7 +37,7 @@ export interface ContainerPlace {
   readonly networks: readonly TaskEngineNetwork[];
   /** True if a create request may name several networks. Otherwise the others need `connect`. */
   readonly takesAllNetworks: boolean;
-  /** The task's secrets and configs. */
+  /** The task's secrets and configs, and its resolv.conf. */
   readonly files: readonly MountedFile[];
 }
 
@@ -197,28 +197,30 @@ function mountsOf(
   const labelled = files.filter(
     (one) => one.needsLabel && !(one.source + one.target).includes(':'),
   );
-  const binds = labelled.map(({ source, target }) => `${source}:${target}:ro,Z`);
+  const binds = labelled.map(
+    ({ source, target, isWritable }) => `${source}:${target}:${isWritable ? 'rw' : 'ro'},Z`,
+  );
   const others = files
     .filter((one) => !labelled.includes(one))
     .map(
-      ({ source, target }): Mount => ({
+      ({ source, target, isWritable }): Mount => ({
         Type: 'bind',
         Source: source,
         Target: target,
-        ReadOnly: true,
+        ReadOnly: isWritable !== true,
       }),
     );
   return { Mounts: [...mounts, ...others], ...(binds.length === 0 ? {} : { Binds: binds }) };
 }
 
-/** Returns the DNS settings and extra hosts. A service's own servers replace the cluster's. */
+/** Returns the DNS settings and extra hosts. weft's server asks a service's own servers in turn. */
 function dnsOf(
   { dns, hosts }: ContainerAssignment,
   { networks }: ContainerPlace,
 ): Pick<HostConfigRequest, 'Dns' | 'DnsSearch' | 'DnsOptions' | 'ExtraHosts'> {
   const { nameservers = [], search = [], options = [] } = dns ?? {};
-  const servers =
-    nameservers.length > 0 ? nameservers : networks.flatMap((network) => network.nameservers);
+  const gateways = networks.flatMap((network) => network.nameservers);
+  const servers = gateways.length > 0 ? gateways : nameservers;
   return {
     ...(servers.length === 0 ? {} : { Dns: servers }),
     ...(search.length === 0 ? {} : { DnsSearch: search }),

@@ -27,13 +27,14 @@ export interface DockerFilesDeps {
 type EngineSecurity = Pick<EngineInfo, 'dataDirectory' | 'remapsUsers' | 'hasSelinux'>;
 type Owner = Pick<FileAssignment, 'uid' | 'gid'>;
 
-/** File that a container gets as a read-only mount. */
+/** File that a container gets as a mount. */
 export interface MountedFile {
   /** Path in the engine's mount namespace. */
   readonly source: string;
   readonly target: string;
   /** True if SELinux keeps the file from the container until it has the container's label. */
   readonly needsLabel: boolean;
+  readonly isWritable?: boolean;
 }
 
 /**
@@ -143,7 +144,7 @@ interface FileContent {
  * Returns the host's IDs of a container's root. The engine reports them only as the name of its
  * data directory (moby `daemon/daemon_unix.go`, setupDaemonRoot).
  */
-function rootIdsOf({ remapsUsers, dataDirectory = '' }: EngineSecurity): Owner {
+export function rootIdsOf({ remapsUsers, dataDirectory = '' }: EngineSecurity): Owner {
   if (remapsUsers !== true) return { uid: 0, gid: 0 };
   const [, uid, gid] = /\/(\d+)\.(\d+)$/.exec(dataDirectory) ?? [];
   if (uid !== undefined) return { uid: Number(uid), gid: Number(gid) };

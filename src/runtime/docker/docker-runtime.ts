@@ -40,7 +40,7 @@ const ADOPT_TIMEOUT_MS = 2_000;
 const START_TIMEOUT_MS = 30_000;
 
 export interface DockerRuntimeDeps
-  extends Pick<ContainerCreatorDeps, 'mountsOf' | 'images' | 'logs' | 'volumes'> {
+  extends Pick<ContainerCreatorDeps, 'mountsOf' | 'images' | 'logs' | 'volumes' | 'resolvers'> {
   readonly clock: Clock;
   readonly log: Log;
   readonly client: RunClient;
@@ -231,6 +231,17 @@ export class DockerRuntime implements TaskRuntime {
     });
     await this.#deps.volumes.forgetTask(taskId);
     this.#tasks.forget(taskId);
+    await this.#sweepResolvers();
+  }
+
+  /** Never rejects. The next removal, or connection to the engine, tries again. */
+  async #sweepResolvers(): Promise<void> {
+    const { resolvers, log } = this.#deps;
+    await resolvers
+      .sweep((taskId) => this.#tasks.find(taskId) !== undefined)
+      .catch((error: unknown) => {
+        log.warn({ error: String(error) }, 'cannot delete the resolv.conf of removed tasks');
+      });
   }
 
   async #releaseResources(task: DockerTask): Promise<void> {
@@ -325,7 +336,7 @@ export class DockerRuntime implements TaskRuntime {
   }
 
   /**
-   * Cleans up after each connection to the Docker Engine. Removes the secret files of unknown
+   * Cleans up after each connection to the Docker Engine. Removes the files of unknown
    * tasks, and finishes task cleanups that an outage delayed.
    */
   async #connected(): Promise<void> {
@@ -334,6 +345,7 @@ export class DockerRuntime implements TaskRuntime {
     await files.sweep(new Set(taskIds)).catch((error: unknown) => {
       log.warn({ error: String(error) }, 'cannot delete the files of removed tasks');
     });
+    await this.#sweepResolvers();
     const pending = this.#tasks.all().filter(({ isReleasePending }) => isReleasePending);
     await mapConcurrently(pending, CONCURRENCY_MAX, (task) => this.#releaseResources(task));
   }

@@ -124,8 +124,12 @@ test('containers resolve cluster names, names of local Docker containers and ext
   await t.test(
     'DNS names resolve in a container with --dns and in containers that joined a service by label',
     async (t) => {
+      const site = await startScript(lab, one.host, 'dns-upstream.ts', [one.host.address]);
+      await site.until(/^ready$/);
       await start('c2', '--network', 'backend', '--dns', one.host.address);
       await finds(t, one, 'c2', all);
+      await finds(t, one, 'c2', { 'site.example': OUTSIDE });
+      t.ok(await site.until(/ A site\.example$/), "the container's own server gets other names");
       const labels = ['--label', 'weft.service=labelled', '--label', 'weft.network=backend'];
       await start('c3', '--network', 'own', ...labels);
       await finds(t, one, 'c3', { ...all, cache: db, db });

@@ -131,6 +131,7 @@ function slowEndpoints(placed: readonly Placed[], suspects: ReadonlySet<string>)
         names,
         addresses: address6 === undefined ? [address] : [address, address6],
         serves: eligible.includes(one),
+        ...(one.record.state === 'warm' && { isStarting: true as const }),
       };
     })
     .sort(byAddress);

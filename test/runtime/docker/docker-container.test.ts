@@ -224,14 +224,12 @@ test('the container create request omits defaults and adjusts values that the en
   t.end();
 });
 
-test('DNS servers in the service spec replace those of the cluster', (t) => {
+test("the engine gets a service's DNS servers only if weft serves none", (t) => {
   const dns = { nameservers: ['192.0.2.53'], search: ['example.com'], options: ['ndots:2'] };
   const own = requestFor({ dns }, { attachments: ATTACHMENTS }, { networks: NETWORKS }).HostConfig;
-  t.same(own.Dns, ['192.0.2.53']);
+  t.same(own.Dns, ['10.0.1.1', 'fd00::1', '10.0.2.1']);
   t.same([own.DnsSearch, own.DnsOptions], [['example.com'], ['ndots:2']]);
-  const search = { ...dns, nameservers: [] };
-  const mixed = requestFor({ dns: search }, { attachments: ATTACHMENTS }, { networks: NETWORKS });
-  t.same(mixed.HostConfig.Dns, ['10.0.1.1', 'fd00::1', '10.0.2.1']);
+  t.same(requestFor({ dns }, {}, { networks: [] }).HostConfig.Dns, ['192.0.2.53']);
   t.end();
 });
 

@@ -19,6 +19,7 @@ import { DockerRuntime } from '../../../src/runtime/docker/docker-runtime.ts';
 import type { DockerOwner } from '../../../src/runtime/docker/docker-tasks.ts';
 import { DockerVolumes } from '../../../src/runtime/docker/docker-volumes.ts';
 import { PulledImages } from '../../../src/runtime/docker/pulled-images.ts';
+import { ResolverFiles } from '../../../src/runtime/docker/resolver-files.ts';
 import { VolumeJournal } from '../../../src/runtime/docker/volume-journal.ts';
 import { LogBounds } from '../../../src/runtime/log-bounds.ts';
 import { SYSTEM_CLOCK, shellTask } from '../fixtures.ts';
@@ -119,6 +120,10 @@ export async function dockerWorld(t: Test, apiVersion = '1.51'): Promise<DockerW
           },
         },
         files,
+        resolvers: new ResolverFiles({
+          enginePid: () => process.pid,
+          engineInfo: async () => ({ dataDirectory: folder }),
+        }),
         images: new DockerImages({ scope, client, pulled, content }),
         logs: new LogBounds({ log: SILENT_LOG, client, settings: () => undefined }, OWNER.nodeId),
         volumes,

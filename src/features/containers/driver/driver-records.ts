@@ -90,6 +90,8 @@ const endpointSchema = lazyObject(() => ({
   names: z.array(z.string()),
   /** True if the endpoint belongs to a task of this node. */
   isTask: z.boolean(),
+  /** Container of that task. An earlier weft did not save it. */
+  containerId: z.string().exactOptional(),
 }));
 
 /** Complete state that weft's Docker network driver saves on disk. */

@@ -194,6 +194,10 @@ export class EngineFollower implements EngineListener {
       if (!endpoint.isTask) {
         this.#describe(endpoint, { ...container, aliases });
         leases.name(endpoint.clusterId, endpoint.address, container.name);
+      } else if (endpoint.containerId === undefined) {
+        const completed = { ...endpoint, containerId: container.id };
+        driverState.updateEndpoint(completed);
+        ends.describe(completed);
       }
       if (container.isRunning) ends.settle(endpointId, container.dns);
     }

@@ -226,6 +226,7 @@ export class NetworkDriver implements EngineNetworkDriver {
       device: deviceOf(id),
       ...(address6 === undefined ? {} : { address6 }),
       ...(expected === undefined ? {} : { owner: expected.owner }),
+      ...(expected?.containerId === undefined ? {} : { containerId: expected.containerId }),
       names: [],
       isTask: expected !== undefined,
     };

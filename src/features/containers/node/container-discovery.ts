@@ -226,12 +226,10 @@ function insideOf(resolvers: ContainerResolvers): ContainerNamespaceOps {
   };
   const addResolver = (made: AddedInterface): void => {
     const { id: containerId, sandboxKey, address, isSwarmTask = false } = made;
-    const isQueried = queriesOf(made) === 'container';
+    const queries = queriesOf(made);
+    const own = queries === 'container' ? {} : { upstreams: made.asksNames ?? [] };
     resolvers.setSandbox(made, sandboxKey);
-    resolvers.set(
-      parseIpv4(address),
-      isQueried ? { containerId, sandboxKey, isSwarmTask } : undefined,
-    );
+    resolvers.set(parseIpv4(address), queries && { containerId, sandboxKey, isSwarmTask, ...own });
   };
   return {
     canHaveIpv6,

@@ -1,6 +1,7 @@
 import type { Log } from '../../../core/capabilities.ts';
 import { parseIpv4, parseMac } from '../../../core/net/address.ts';
-import { type Ip, parseIp, parseIpv6 } from '../../../core/net/ip.ts';
+import { parseIp, parseIpv6 } from '../../../core/net/ip.ts';
+import { shortId } from '../../../core/phrases.ts';
 import { Serial } from '../../../core/serial.ts';
 import { close } from '../../../io/linux/ffi.ts';
 import {
@@ -13,6 +14,7 @@ import {
 import { readInterfaces } from '../../../io/routing/kernel-tables.ts';
 import { deleteLink, getLink, listLinks, setLink } from '../../../io/routing/links.ts';
 import { setUpMulticast } from '../../../io/routing/multicast-interface.ts';
+import { searchOrder } from '../../../node/dns/search-order.ts';
 import type { EndpointState } from '../../../node/gossip/announcements.ts';
 import { GSO_BYTES_MAX } from '../../../node/host-network/port-tap.ts';
 import type {
@@ -21,7 +23,7 @@ import type {
   EndpointPorts,
   OpenedPort,
 } from '../../../node/tasks/endpoint-ports.ts';
-import type { NetworkAssignment } from '../../../protocol/session-protocol.ts';
+import type { NetworkAssignment, TaskAssignment } from '../../../protocol/session-protocol.ts';
 import { type EndpointDevices, isEndpointDevice } from '../driver/driver-deps.ts';
 import type { EngineEndpointRecord } from '../driver/driver-records.ts';
 import type { ContainerResolvers } from './container-resolvers.ts';
@@ -31,6 +33,7 @@ export interface ContainerEndpointsDeps {
   readonly log: Log;
   readonly ports: EndpointPorts;
   readonly mtuBytes: (network: NetworkAssignment) => number;
+  readonly task: (taskId: string) => TaskAssignment | undefined;
   /** Returns the load-balancing state in which to announce a task's new endpoint. */
   readonly taskState: (taskId: string) => EndpointState;
   /** Translates a path of the engine's mount namespace. Throws if the engine is unreachable. */
@@ -49,8 +52,8 @@ interface Endpoint {
   readonly work: Serial;
   /** Name of the interface in its container. Undefined until the container is set up. */
   name: string | undefined;
-  /** Name servers configured for the container. Undefined if the container specifies none. */
-  servers: readonly Ip[] | undefined;
+  /** Name servers that the user has given to the container or to its service. */
+  servers: readonly string[];
   /** Selection of the redirected queries, as JSON, when the rules were last written. */
   redirected: string | undefined;
   readonly closed: AbortController;
@@ -130,9 +133,6 @@ export class ContainerEndpoints implements EndpointDevices {
       port = await ports.open(owner, { ...place, ...found });
     }
     const endpoint = this.#register(record, network, port);
-    // DNS redirect rules survive an agent restart.
-    this.#updateResolver(endpoint, this.#queriesOf(endpoint));
-    ports.setEndpointNames(owner.named.id, network.id, place.address, record.names);
     this.#announce(record, owner.named.id);
     const refresh = async (): Promise<void> => {
       if (endpoint.closed.signal.aborted) return;
@@ -154,21 +154,23 @@ export class ContainerEndpoints implements EndpointDevices {
     const { ports } = this.#deps;
     const owner = ownerOf(record);
     endpoint.record = record;
-    if (endpoint.ownerId === owner.named.id) ports.describe(owner);
-    else ports.transfer(endpoint.ownerId, owner);
+    if (endpoint.ownerId !== owner.named.id) ports.transfer(endpoint.ownerId, owner);
+    else if (!record.isTask) ports.describe(owner);
     endpoint.ownerId = owner.named.id;
-    ports.setEndpointNames(
-      endpoint.ownerId,
-      record.clusterId,
-      parseIpv4(record.address),
-      record.names,
-    );
+    this.#setNames(endpoint);
+  }
+
+  /** The short ID is a container's host name, unless its spec has one. */
+  #setNames({ ownerId, record }: Endpoint): void {
+    const { clusterId, address, containerId, names } = record;
+    const all = containerId === undefined ? names : [...names, shortId(containerId)];
+    this.#deps.ports.setEndpointNames(ownerId, clusterId, parseIpv4(address), all);
   }
 
   settle(endpointId: string, dnsServers: readonly string[]): void {
     const endpoint = this.#endpoints.get(endpointId);
     if (endpoint === undefined) return;
-    endpoint.servers = dnsServers.length === 0 ? undefined : dnsServers.map(parseIp);
+    if (!endpoint.record.isTask) endpoint.servers = dnsServers;
     const queries = this.#queriesOf(endpoint);
     if (!isSetUp(endpoint)) this.#setUp(endpoint);
     else if (endpoint.redirected === JSON.stringify(queries))
@@ -220,13 +222,14 @@ export class ContainerEndpoints implements EndpointDevices {
   }
 
   #register(record: EngineEndpointRecord, network: NetworkAssignment, port: OpenedPort): Endpoint {
+    const ownerId = ownerOf(record).named.id;
     const endpoint: Endpoint = {
       record,
       network,
       port,
       sandboxKey: record.sandboxKey ?? '',
-      ownerId: ownerOf(record).named.id,
-      servers: undefined,
+      ownerId,
+      servers: this.#deps.task(ownerId)?.container?.dns?.nameservers ?? [],
       work: new Serial(),
       name: undefined,
       closed: new AbortController(),
@@ -234,6 +237,9 @@ export class ContainerEndpoints implements EndpointDevices {
     };
     this.#endpoints.set(record.id, endpoint);
     if (!record.isTask) this.#deps.resolvers.setSandbox(record, record.sandboxKey);
+    // A new task asks weft from its first instruction on, and older rules survive an agent restart.
+    this.#updateResolver(endpoint, this.#queriesOf(endpoint));
+    this.#setNames(endpoint);
     return endpoint;
   }
 
@@ -286,9 +292,8 @@ export class ContainerEndpoints implements EndpointDevices {
   async #redirect(path: string, endpoint: Endpoint, device: string): Promise<void> {
     const queries = this.#queriesOf(endpoint);
     this.#updateResolver(endpoint, queries);
-    const first = this.#inSandbox(endpoint.record.sandboxKey).find(isSetUp);
-    if (first !== undefined && first !== endpoint) return;
-    if (queries === undefined) return;
+    if (queries === undefined || this.#inSandbox(endpoint.record.sandboxKey)[0] !== endpoint)
+      return;
     await redirectNames(path, {
       queries,
       device,
@@ -301,23 +306,24 @@ export class ContainerEndpoints implements EndpointDevices {
   #queriesOf({ servers, record }: Endpoint): NameRedirect['queries'] | undefined {
     const upstreams = this.#deps.resolvers.upstreams();
     if (upstreams === undefined) return undefined;
+    // A task's resolv.conf names weft. Programs such as nginx are often told 127.0.0.11 instead.
+    if (record.isTask) return 'container';
+    if (servers.length > 0) return servers.map(parseIp);
     // Some engines' fix of CVE-2024-29018 forwards nothing from internal networks, not even to weft.
     const isInternal = this.#inSandbox(record.sandboxKey).every(({ network }) => network.internal);
-    if (isInternal && (record.isTask || servers === undefined)) return 'container';
-    // A task's name servers are the gateways of its networks. Docker reports a container's name
-    // servers only after its start, so treat a missing list as empty.
-    if (record.isTask) return servers ?? [];
-    return servers ?? (upstreams.isHostAsked ? 'container' : upstreams.servers);
+    return isInternal || upstreams.isHostAsked ? 'container' : upstreams.servers;
   }
 
-  /** Lets weft's DNS server ask Docker's embedded server, if the redirection bypasses that one. */
+  /** Lets weft's DNS server ask the servers that the redirection bypasses. */
   #updateResolver(endpoint: Endpoint, queries: NameRedirect['queries'] | undefined): void {
-    const { ownerId: containerId, record } = endpoint;
-    const { sandboxKey, address, isTask } = record;
-    const isQueried = sandboxKey !== undefined && queries === 'container';
+    const { ownerId, record, servers } = endpoint;
+    const { sandboxKey, address, isTask, containerId = ownerId } = record;
+    const forwardsToWeft = isTask || queries !== 'container';
     this.#deps.resolvers.set(
       parseIpv4(address),
-      isQueried ? { containerId, sandboxKey, forwardsToWeft: isTask === true } : undefined,
+      sandboxKey === undefined
+        ? undefined
+        : { containerId, sandboxKey, ...(forwardsToWeft && { upstreams: servers }) },
     );
   }
 
@@ -336,10 +342,15 @@ export class ContainerEndpoints implements EndpointDevices {
     });
   }
 
+  /** Returns the endpoints of a container, in the order in which its lookups search their networks. */
   #inSandbox(sandboxKey: string | undefined): readonly Endpoint[] {
-    return [...this.#endpoints.values()].filter(
+    const all = [...this.#endpoints.values()].filter(
       ({ record }) => sandboxKey !== undefined && record.sandboxKey === sandboxKey,
     );
+    const compare = searchOrder(
+      this.#deps.task(all.find(({ record }) => record.isTask)?.ownerId ?? ''),
+    );
+    return all.sort((a, b) => compare(a.network, b.network));
   }
 
   /**

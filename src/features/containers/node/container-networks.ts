@@ -50,6 +50,7 @@ export class ContainerNetworks {
       log,
       ports,
       mtuBytes: (network) => transport.mtuBytesOn(network),
+      task: (taskId) => known.task(taskId),
       taskState: (taskId) => firstStateOf(known.task(taskId), tasks.isRunning(taskId)),
       enginePath: (path) => this.enginePath(path),
       resolvers: this.resolvers,
@@ -180,10 +181,12 @@ export class ContainerNetworks {
   }
 
   #makeResolvers({ apiVersion, engineNames }: DriverRecords): ContainerResolvers {
-    const { names, scope } = this.#node;
+    const { names, scope, known } = this.#node;
     return new ContainerResolvers(
       {
         names,
+        isGateway: (address) =>
+          known.networks.some(({ gateway, gateway6 }) => [gateway, gateway6].includes(address)),
         apiVersion: () => this.#engine.client.lastApiVersion,
         enginePath: (path) => this.enginePath(path),
         containersChanged: () => this.#engineNames.update(),

@@ -1,7 +1,10 @@
 import { readFileSync } from 'node:fs';
+import { isSameJson } from '../../../core/json-values.ts';
 import { formatIp, type Ip, parseIp } from '../../../core/net/ip.ts';
+import { ENGINE_RESOLVER } from '../../../io/docker/embedded-dns.ts';
 import { type EngineUpstreams, engineUpstreams } from '../../../io/docker/name-servers.ts';
 import type { Names } from '../../../node/dns/names.ts';
+import type { EngineResolver } from '../../../node/dns/server/engine-resolvers.ts';
 import type { ResolverRecords } from '../driver/driver-records.ts';
 
 export interface ContainerResolver {
@@ -10,11 +13,13 @@ export interface ContainerResolver {
   readonly sandboxKey: string;
   /** True if the server also knows the services of Docker Swarm. */
   readonly isSwarmTask?: boolean;
-  /** True if the server's upstreams are weft's gateways, as in a task. */
-  readonly forwardsToWeft?: boolean;
+  /** See {@link EngineResolver.upstreams}. */
+  readonly upstreams?: readonly string[];
 }
 
 export interface ContainerResolversDeps {
+  /** Checks whether an address is a gateway, on which weft's DNS server listens. */
+  readonly isGateway: (address: string) => boolean;
   /** Undefined if this node serves no DNS. */
   readonly names: Pick<Names, 'setEngineResolver' | 'setNamespace'> | undefined;
   /** Returns the engine's Docker API version, or undefined if the engine has not responded yet. */
@@ -51,10 +56,9 @@ export class ContainerResolvers {
     return { apiVersion: this.#apiVersion, engineNames: Object.fromEntries(this.#engineNames) };
   }
 
-  /** Ids of the containers whose embedded DNS server goes first only for its own names. */
+  /** Ids of the containers with a registered server. */
   get containers(): ReadonlySet<string> {
-    const resolvers = [...this.#resolvers.values()].filter((one) => !one.forwardsToWeft);
-    return new Set(resolvers.map(({ containerId }) => containerId));
+    return new Set([...this.#resolvers.values()].map(({ containerId }) => containerId));
   }
 
   /**
@@ -108,6 +112,7 @@ export class ContainerResolvers {
   /** Replaces the names on other drivers' networks, by container id. */
   setEngineNames(names: ReadonlyMap<string, readonly string[]>): void {
     const before = this.#engineNames;
+    if (isSameJson([...before], [...names])) return;
     this.#engineNames = names;
     for (const resolver of this.#resolvers.values()) {
       const { containerId, address } = resolver;
@@ -132,12 +137,16 @@ export class ContainerResolvers {
   }
 
   #register(address: Ip, resolver: ContainerResolver): void {
-    const { containerId, sandboxKey, isSwarmTask, forwardsToWeft = false } = resolver;
+    const { containerId, sandboxKey, isSwarmTask } = resolver;
+    // These servers would return the query to weft.
+    const upstreams = resolver.upstreams?.filter(
+      (server) => server !== ENGINE_RESOLVER && !this.#deps.isGateway(server),
+    );
     const names = this.#engineNames.get(containerId) ?? [];
     this.#deps.names?.setEngineResolver(address, {
       netnsPath: this.#namespaceOf(sandboxKey),
       engineNames: isSwarmTask ? [...names, ...this.#swarmNames] : names,
-      forwardsToWeft,
+      ...(upstreams && { upstreams }),
     });
   }
 

@@ -11,6 +11,7 @@ import type { NetworkAssignment } from '../../../protocol/session-protocol.ts';
 import { DockerFiles } from '../../../runtime/docker/docker-files.ts';
 import { DockerRuntime, type DockerRuntimeDeps } from '../../../runtime/docker/docker-runtime.ts';
 import { DockerVolumes, type DockerVolumesDeps } from '../../../runtime/docker/docker-volumes.ts';
+import { ResolverFiles } from '../../../runtime/docker/resolver-files.ts';
 import type { ReadContent } from '../../../runtime/task-confinement.ts';
 import { NETWORK_OPTION } from '../driver/address-pools.ts';
 import type { DriverState } from '../driver/driver-state.ts';
@@ -40,6 +41,7 @@ export interface DockerTasksOptions {
   readonly clusterId: string;
   readonly nodeId: string;
   readonly filesDirectory: string;
+  readonly servesNames: boolean;
 }
 
 export interface EngineTaskNetworksDeps {
@@ -53,7 +55,8 @@ export function dockerRuntime(deps: DockerTasksDeps, options: DockerTasksOptions
   const { clock, log, engine, content } = deps;
   const { client, watcher } = engine;
   const pid = (): number => enginePid(client.socketPath);
-  const { filesDirectory, ...owner } = options;
+  const { filesDirectory, servesNames, ...owner } = options;
+  const ofEngine = { enginePid: pid, engineInfo: () => client.info() };
   const volumes = new DockerVolumes({
     ...deps,
     client: new RunClient(client),
@@ -76,14 +79,12 @@ export function dockerRuntime(deps: DockerTasksDeps, options: DockerTasksOptions
           }
           // Only the IPv4 gateway, because Docker's embedded DNS server does not forward to IPv6.
           const name = await deps.networks.ensure(network);
-          return { name, nameservers: [network.gateway] };
+          return { name, nameservers: servesNames ? [network.gateway] : [] };
         },
         release: (networkId) => deps.networks.release(networkId),
       },
-      files: new DockerFiles(
-        { log, run: runCommand, content, enginePid: pid, engineInfo: () => client.info() },
-        filesDirectory,
-      ),
+      files: new DockerFiles({ log, run: runCommand, content, ...ofEngine }, filesDirectory),
+      resolvers: new ResolverFiles(ofEngine),
       images: deps.images,
       logs: deps.logs,
       mountsOf: deps.mountsOf,

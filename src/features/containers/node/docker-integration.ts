@@ -125,7 +125,7 @@ export class DockerIntegration {
 
   #makeDocker(): DockerRuntime {
     const { clock, log } = this.#scope;
-    const { known, tasks } = this.#node;
+    const { known, tasks, names } = this.#node;
     const { identity, runDir } = this.#node.options;
     const { clusterId, nodeId } = identity;
     return dockerRuntime(
@@ -148,7 +148,12 @@ export class DockerIntegration {
         content: (id) => tasks.content(id),
         mountsOf: (container) => this.#toolSocket.mountsOf(container),
       },
-      { clusterId, nodeId, filesDirectory: `${runDir}/task-files` },
+      {
+        clusterId,
+        nodeId,
+        filesDirectory: `${runDir}/task-files`,
+        servesNames: names !== undefined,
+      },
     );
   }
 }

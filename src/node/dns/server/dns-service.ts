@@ -13,7 +13,7 @@ import { DatagramBatch } from './datagram-batch.ts';
 import type { DnsCommand, DnsEvent, ForwardOptions } from './dns-commands.ts';
 import type { DnsCounter, DnsCounters } from './dns-counters.ts';
 import { DnsListener, type Incoming, type ListenerDelegate } from './dns-listener.ts';
-import { EngineResolvers } from './engine-resolvers.ts';
+import { EngineResolvers, isConclusive } from './engine-resolvers.ts';
 import { type UpstreamDelegate, UpstreamSockets } from './upstream-sockets.ts';
 
 const ASKED: ReadonlyMap<number, DnsCounter> = new Map([
@@ -108,7 +108,12 @@ export class DnsService implements ListenerDelegate, UpstreamDelegate {
   #senderOf(from: Incoming): Sender {
     const { address } = from;
     if (!this.#engines.has(address)) return from;
-    return { ...from, isForeign: (name) => this.#engines.isEngineName(address, name) };
+    return {
+      ...from,
+      isContainer: true,
+      isForeign: (name) => this.#engines.isEngineName(address, name),
+      hasOwnServers: this.#engines.hasOwnServers(address),
+    };
   }
 
   #react(reaction: Reaction, from: Incoming): void {
@@ -121,12 +126,13 @@ export class DnsService implements ListenerDelegate, UpstreamDelegate {
       counters.add(ANSWERED[reaction.rcode] ?? 'answered_other');
       counters.add('answered_locally');
       from.reply(reaction.bytes);
-    } else if (this.#engines.has(from.address)) this.#queryEngine(reaction.query, from);
-    else this.#ask(reaction.query, from);
+    } else if (this.#engines.serversFor(from.address, reaction.query.question.name).length > 0) {
+      this.#queryEngine(reaction.query, from);
+    } else this.#ask(reaction.query, from);
   }
 
   /**
-   * Forwards a container's query to Docker's embedded DNS server in that container. If Docker no
+   * Forwards a container's query to its own name servers, or to Docker's embedded one. If Docker no
    * longer resolves one of its own names, weft tries its own zones. If Docker refuses to forward
    * the query, weft forwards it upstream, unless the container is only on internal networks.
    */
@@ -137,10 +143,11 @@ export class DnsService implements ListenerDelegate, UpstreamDelegate {
         const reaction = this.#responder.reactTo(from, 0, query);
         if (reaction.kind === 'answer') return this.#react(reaction, from);
       }
-      if (isFound || answer?.rcode === RCODE.nxDomain) {
+      const isLastResort = answer === undefined || this.#engines.hasOwnServers(from.address);
+      if (isConclusive(answer)) {
         this.#replied(query, answer.rcode);
         from.reply(answerFor(answer, query, (seconds) => seconds));
-      } else if (answer === undefined || this.#responder.isConfined(from)) {
+      } else if (isLastResort || this.#responder.isConfined(from)) {
         this.#replied(query, RCODE.servFail);
         from.reply(this.#responder.failure(query, RCODE.servFail));
       } else this.#ask(query, from);

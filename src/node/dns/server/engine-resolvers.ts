@@ -1,5 +1,7 @@
 import { randomInt } from 'node:crypto';
+import { isIPv6 } from 'node:net';
 import { nameKey } from '../../../dns/name.ts';
+import { RCODE } from '../../../dns/protocol.ts';
 import { type Query, upstreamQuery } from '../../../dns/query.ts';
 import { readUpstreamAnswer, type UpstreamAnswer } from '../../../dns/upstream-answer.ts';
 import { ENGINE_RESOLVER, ENGINE_RESOLVER_MARK } from '../../../io/docker/embedded-dns.ts';
@@ -10,7 +12,7 @@ const DNS_PORT = 53;
 /** Maximum number of pending queries, in total and per container. */
 const QUESTIONS_MAX = 1_024;
 const QUESTIONS_PER_CONTAINER_MAX = 256;
-/** glibc waits 5 s, and Docker tries its next upstream resolver after 4 s. */
+/** Time for all servers of a query. glibc waits 5 s, and Docker tries its next upstream after 4 s. */
 const ANSWER_TIMEOUT_MS = 4_800;
 
 export interface EngineResolver {
@@ -18,10 +20,10 @@ export interface EngineResolver {
   /** Names on the container's non-weft networks. For these, Docker's response takes precedence. */
   readonly engineNames: readonly string[];
   /**
-   * True if Docker's upstream is weft's server. Docker then goes first for every name. weft asks it
-   * without the RD flag, which Docker passes on, so that the query cannot loop.
+   * Present if Docker's server forwards to weft's, and so cannot resolve outside names. Lists the
+   * container's own name servers for these names. If it is empty, weft's upstreams apply.
    */
-  readonly forwardsToWeft?: boolean;
+  readonly upstreams?: readonly string[];
 }
 
 interface Question {
@@ -31,7 +33,12 @@ interface Question {
   readonly query: Query;
   readonly queryId: number;
   readonly done: (answer: UpstreamAnswer | undefined) => void;
-  readonly timeout: NodeJS.Timeout;
+  readonly isRecursive: boolean;
+  /** Time that each server has. */
+  readonly timeoutMs: number;
+  /** Server that is being asked, followed by those to ask if it fails. */
+  servers: readonly string[];
+  timeout?: NodeJS.Timeout;
   transport: 'udp' | 'tcp';
   exchange: number;
 }
@@ -41,9 +48,9 @@ interface Resolver extends Omit<EngineResolver, 'engineNames'> {
 }
 
 /**
- * Client of Docker's embedded DNS servers, for names that weft does not serve. Docker's response
- * depends on the container's networks, so each query is sent from the container's network
- * namespace.
+ * Client of the containers' other DNS servers, for names that weft does not serve: Docker's embedded
+ * server, and those of the setting `dns`. Their responses and the routes to them depend on the
+ * container's networks, so each query is sent from the container's network namespace.
  *
  * Memory use is BOUNDED by {@link QUESTIONS_MAX} pending queries and the number of containers on
  * this host.
@@ -52,7 +59,7 @@ export class EngineResolvers implements UpstreamDelegate {
   readonly #sockets = new UpstreamSockets(this);
   /** Resolvers by the address from which their container queries weft. */
   readonly #resolvers = new Map<string, Resolver>();
-  /** Pending queries to Docker's embedded DNS servers, keyed by an internal sequence number. */
+  /** Pending queries, keyed by an internal sequence number. */
   readonly #questions = new Map<number, Question>();
   /** Number of pending queries by container address. */
   readonly #waiting = new Map<string, number>();
@@ -73,11 +80,25 @@ export class EngineResolvers implements UpstreamDelegate {
 
   /** Checks whether Docker's response for a name takes precedence over weft's. */
   isEngineName(client: string, name: string): boolean {
-    const resolver = this.#resolvers.get(client);
-    return resolver?.forwardsToWeft === true || resolver?.engineNames.has(nameKey(name)) === true;
+    return this.#resolvers.get(client)?.engineNames.has(nameKey(name)) === true;
   }
 
-  /** Calls `done` once, asynchronously: with undefined if the server is unreachable or silent. */
+  /** Checks whether a container has name servers of its own, which no other upstream may replace. */
+  hasOwnServers(client: string): boolean {
+    return (this.#resolvers.get(client)?.upstreams?.length ?? 0) > 0;
+  }
+
+  /** Returns the servers to ask for a container's name, in turn. With none, weft's upstreams apply. */
+  serversFor(client: string, name: string): readonly string[] {
+    const resolver = this.#resolvers.get(client);
+    if (resolver === undefined) return [];
+    const { upstreams } = resolver;
+    return upstreams === undefined || this.isEngineName(client, name)
+      ? [ENGINE_RESOLVER]
+      : upstreams;
+  }
+
+  /** Calls `done` once, asynchronously: with undefined if the last server is unreachable or silent. */
   ask(client: string, query: Query, done: Question['done']): void {
     const resolver = this.#resolvers.get(client);
     const waiting = this.#waiting.get(client) ?? 0;
@@ -87,6 +108,7 @@ export class EngineResolvers implements UpstreamDelegate {
       return;
     }
     this.#waiting.set(client, waiting + 1);
+    const servers = this.serversFor(client, query.question.name);
     const question: Question = {
       client,
       resolver,
@@ -95,9 +117,12 @@ export class EngineResolvers implements UpstreamDelegate {
       queryId: randomInt(0x1_0000),
       transport: 'udp',
       exchange: 0,
-      timeout: setTimeout(() => this.#finish(question, undefined), ANSWER_TIMEOUT_MS),
+      servers,
+      // Docker passes the flag on. A query that it returns to weft thus ends there.
+      isRecursive: resolver.upstreams === undefined || servers[0] !== ENGINE_RESOLVER,
+      timeoutMs: ANSWER_TIMEOUT_MS / servers.length,
     };
-    this.#send(question);
+    this.#begin(question);
   }
 
   received(exchange: number, bytes: Uint8Array): void {
@@ -118,14 +143,21 @@ export class EngineResolvers implements UpstreamDelegate {
     if (question !== undefined) this.#finish(question, undefined);
   }
 
+  #begin(question: Question): void {
+    question.transport = 'udp';
+    question.timeout = setTimeout(() => this.#finish(question, undefined), question.timeoutMs);
+    this.#send(question);
+  }
+
   #send(question: Question): void {
-    const { transport, queryId, query, resolver } = question;
+    const { transport, queryId, query, resolver, isRecursive } = question;
+    const [address = ENGINE_RESOLVER] = question.servers;
     question.exchange = ++this.#lastExchange;
     this.#questions.set(question.exchange, question);
-    const bytes = upstreamQuery(queryId, query.questionBytes, true, !resolver.forwardsToWeft);
-    const to = { address: ENGINE_RESOLVER, port: DNS_PORT };
-    this.#sockets.send(question.exchange, transport, to, bytes, () =>
-      openSocketIn(resolver.netnsPath, transport, ENGINE_RESOLVER_MARK),
+    const bytes = upstreamQuery(queryId, query.questionBytes, true, isRecursive);
+    const kind = { transport, isIpv6: isIPv6(address), mark: ENGINE_RESOLVER_MARK };
+    this.#sockets.send(question.exchange, transport, { address, port: DNS_PORT }, bytes, () =>
+      openSocketIn(resolver.netnsPath, kind),
     );
   }
 
@@ -134,13 +166,24 @@ export class EngineResolvers implements UpstreamDelegate {
     this.#sockets.end(exchange);
   }
 
+  /** Ends the query to a server, and tries the next one unless the response is conclusive. */
   #finish(question: Question, answer: UpstreamAnswer | undefined): void {
     const { client, timeout, done } = question;
     clearTimeout(timeout);
     this.#end(question);
+    question.servers = question.servers.slice(1);
+    if (!isConclusive(answer) && question.servers.length > 0) {
+      this.#begin(question);
+      return;
+    }
     const left = (this.#waiting.get(client) ?? 1) - 1;
     if (left > 0) this.#waiting.set(client, left);
     else this.#waiting.delete(client);
     done(answer);
   }
+}
+
+/** Checks whether a server has found a name or denied it, instead of failing or refusing. */
+export function isConclusive(answer: UpstreamAnswer | undefined): answer is UpstreamAnswer {
+  return answer?.rcode === RCODE.noError || answer?.rcode === RCODE.nxDomain;
 }

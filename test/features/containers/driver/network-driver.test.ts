@@ -511,7 +511,7 @@ test("nftables rules redirect a container's queries for IPv4 DNS resolvers to th
   const rules = renderRedirect({ queries: [0xc000_0201, ...servers], ...link });
   t.match(
     rules,
-    'ip daddr { 192.0.2.1, 8.8.8.8, 8.8.4.4 } meta l4proto { tcp, udp } th dport 53 dnat ip to 10.0.1.1',
+    'ip daddr { 192.0.2.1, 8.8.8.8, 8.8.4.4 } meta mark != 0x77656674 meta l4proto { tcp, udp } th dport 53 dnat ip to 10.0.1.1',
   );
   t.match(rules, 'ip daddr 10.0.1.1 meta l4proto { tcp, udp } th dport 53 snat ip to 10.0.1.2');
   t.notMatch(rules, 'ip6');
