@@ -250,9 +250,14 @@ export interface TaskNetwork {
    * Waits until a started and healthy task listens on the ports of its service, or for a timeout.
    * The task stays `starting` meanwhile.
    *
+   * @param isHealthy - True if the task has passed a health check.
    * @returns undefined if the task need not wait
    */
-  untilListening?(task: TaskAssignment, processDirectory: string): Promise<unknown> | undefined;
+  untilListening?(
+    task: TaskAssignment,
+    processDirectory: string,
+    isHealthy: boolean,
+  ): Promise<unknown> | undefined;
   /**
    * Drains a task before its stop signal. Resolves when peers have stopped sending new flows to the
    * task, or after a timeout.

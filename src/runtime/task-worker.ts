@@ -300,7 +300,9 @@ export class TaskWorker {
       const health = pid === undefined ? undefined : runtime.watchHealth(assignment, isHealthy);
       const directory = pid ? runtime.processDirectory(pid) : undefined;
       const listening = (): Promise<unknown> | undefined =>
-        directory === undefined ? undefined : network.untilListening?.(assignment, directory);
+        directory === undefined
+          ? undefined
+          : network.untilListening?.(assignment, directory, health !== undefined);
       if (!isHealthy) ready = health === undefined ? listening() : health.healthy.then(listening);
       this.#events = new TaskEvents(runtime, assignment.id, health, ready);
     }

@@ -113,8 +113,12 @@ export class Attachments implements TaskNetwork {
     this.#deps.ports.announce(taskId, state, reserve);
   }
 
-  untilListening(task: TaskAssignment, directory: string): Promise<unknown> | undefined {
-    return this.#serves(task) ? this.#deps.untilListening(task, directory) : undefined;
+  untilListening(
+    task: TaskAssignment,
+    directory: string,
+    isHealthy: boolean,
+  ): Promise<unknown> | undefined {
+    return this.#serves(task) ? this.#deps.untilListening(task, directory, isHealthy) : undefined;
   }
 
   async drain(task: TaskAssignment): Promise<void> {

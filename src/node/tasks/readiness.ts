@@ -146,6 +146,8 @@ export interface FollowOptions {
   readonly report: (readiness: Readiness) => void;
   /** Receives each change of {@link Listening.reachable}. The polls then last until the task exits. */
   readonly onListens?: (ports: readonly number[]) => void;
+  /** Called after each poll and its report. */
+  readonly onPoll?: () => void;
   readonly signal: AbortSignal;
 }
 
@@ -161,7 +163,7 @@ export async function followReadiness(
 
 async function poll(
   read: () => Promise<Listening | undefined>,
-  { ports, served, isActive, report, onListens, signal }: FollowOptions,
+  { ports, served, isActive, report, onListens, onPoll, signal }: FollowOptions,
 ): Promise<void> {
   const beganMs = performance.now();
   let partlySinceMs: number | undefined;
@@ -193,6 +195,7 @@ async function poll(
       report(readiness);
       reported = readiness;
     }
+    onPoll?.();
     isComplete ||= isServing && readiness.closed.length === 0;
     if (isComplete && onListens === undefined) return;
     const limitMs = isComplete ? COMPLETE_INTERVAL_MS_MAX : POLL_INTERVAL_MS_MAX;

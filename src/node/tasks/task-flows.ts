@@ -71,6 +71,8 @@ export interface UnusedOptions {
 
 interface PortCheck {
   readonly ready: Promise<void>;
+  /** Resolves once the first poll has had its effect. */
+  readonly polled: Promise<void>;
   isReady: boolean;
   readonly end: AbortController;
 }
@@ -94,18 +96,28 @@ export class TaskFlows {
 
   /**
    * Delays the state `running` of a started task until the task listens on the ports that its
-   * service's other tasks serve. The first task of a service with a published TCP port must listen on
-   * any port. An update stops the next old task only after that state.
+   * service's other tasks serve. An update stops the next old task only after that state. The first
+   * container of a service with a published TCP port must listen on any port. The first process gets no
+   * flows until then either, but released scripts expect it to be `running`.
    *
+   * @param isHealthy - True after a passed health check. Such a task probably listens, so even the
+   *   first of its service waits for one poll, and then gets flows as soon as it is `running`.
    * @returns undefined if the task need not wait
    */
-  untilListening(task: TaskAssignment, directory: string): Promise<unknown> | undefined {
+  untilListening(
+    task: TaskAssignment,
+    directory: string,
+    isHealthy = false,
+  ): Promise<unknown> | undefined {
     const { view, delayStart } = this.#deps;
-    const published = this.#publishedTargets(task);
-    if (expectedPorts(view, task, published).size > 0) {
-      return Promise.all([this.#follow(task, directory).ready, this.#draining.introduce(task)]);
+    const isAlone = expectedPorts(view, task, this.#publishedTargets(task)).size === 0;
+    const isFirstServer = isAlone && this.#publishedTargets(task).length > 0;
+    if (isFirstServer && task.runtime === 'docker') return this.#follow(task, directory).ready;
+    if (isFirstServer && isHealthy) {
+      return Promise.resolve(delayStart(task)).then(() => this.#follow(task, directory).polled);
     }
-    return published.length > 0 ? this.#follow(task, directory).ready : delayStart(task);
+    if (isAlone) return delayStart(task);
+    return Promise.all([this.#follow(task, directory).ready, this.#draining.introduce(task)]);
   }
 
   /**
@@ -171,7 +183,8 @@ export class TaskFlows {
     const { served, isActive } = announcedOf(view, task, ports);
     const { promise: ready, resolve } = Promise.withResolvers<void>();
     const isReady = isActive || ports.length + served().size === 0;
-    const check = { ready, isReady, end: new AbortController() };
+    const firstPoll = Promise.withResolvers<void>();
+    const check = { ready, polled: firstPoll.promise, isReady, end: new AbortController() };
     this.#checks.set(task.id, check);
     const signal = AbortSignal.any([this.#deps.signal, check.end.signal]);
     const prepared = isActive ? undefined : this.#deps.delayStart(task);
@@ -192,8 +205,10 @@ export class TaskFlows {
         if (readiness.isReady) admit();
       },
       onListens: (listens) => setListens(task.id, listens),
+      onPoll: firstPoll.resolve,
       signal,
     }).then(async () => {
+      firstPoll.resolve();
       // The task has exited, or its sockets are unreadable. An exit aborts the signal.
       await pause(READY_TIMEOUT_MS, signal);
       if (!signal.aborted) admit();

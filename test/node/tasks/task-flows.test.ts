@@ -1,6 +1,5 @@
 import { once } from 'node:events';
 import { type AddressInfo, createServer } from 'node:net';
-import { setImmediate } from 'node:timers/promises';
 import { test } from 'tap';
 import { SILENT_LOG } from '../../../src/core/capabilities.ts';
 import type { DataPlaneStatus } from '../../../src/dataplane/commands.ts';
@@ -82,13 +81,13 @@ for (const isStopped of [false, true]) {
       isRunning: () => true,
       signal: ended.signal,
     });
-    void flows.untilListening(task, '/proc/self')?.then(() => states.push('running'));
+    t.equal(flows.untilListening(task, '/proc/self'), prepared.promise, 'delays the state running');
     flows.begin(task.id);
     await listens.promise;
     t.same(states, []);
     if (isStopped) flows.forget(task.id);
     prepared.resolve();
-    await setImmediate();
-    t.same(states, isStopped ? [] : ['active', 'running']);
+    await prepared.promise;
+    t.same(states, isStopped ? [] : ['active']);
   });
 }

@@ -170,11 +170,25 @@ test('only a listening task that the API has dropped waits for proxies', { skip 
   }
 });
 
-test('a first task with a published port starts until its own program listens', {
+test('the first healthy task is active before it counts as running', { skip }, async (t) => {
+  const hostPorts = [{ protocol: 'tcp', publishedPort: 80, targetPort: 80 }] as const;
+  for (const listens of [true, false]) {
+    const { flows, task, directory, steps, run, view } = await start(t, [], { hostPorts });
+    view.change({ node: 'self', added: [], changed: [], removed: ['sibling'] });
+    if (listens) await run('listen(80)');
+    await flows.untilListening(task, directory, true);
+    t.same(steps, listens ? ['listens 80', 'active'] : [], 'only a listener makes it active');
+  }
+});
+
+test('a first container with a published port starts until its own program listens', {
   skip,
 }, async (t) => {
   const hostPorts = [{ protocol: 'tcp', publishedPort: 80, targetPort: 80 }] as const;
-  const { flows, task, directory, steps, run, view } = await start(t, [], { hostPorts });
+  const { flows, task, directory, steps, run, view } = await start(t, [], {
+    hostPorts,
+    runtime: 'docker',
+  });
   view.change({ node: 'self', added: [], changed: [], removed: ['sibling'] });
   await run("listen(40000, '127.0.0.11')");
   t.same(
