@@ -87,6 +87,11 @@ export class Names {
     };
   }
 
+  /** True if a setting replaces the host's resolvers. */
+  get hasOwnUpstreams(): boolean {
+    return this.#options.upstreams.length > 0;
+  }
+
   /** Returns the DNS zones. The first call computes the zones and passes them to the DNS server. */
   zones(): ZoneBuilder {
     if (this.#zones === undefined) {

@@ -61,7 +61,7 @@ test("a task's names have the same answer on every node", {
       return lines.length === count ? lines : undefined;
     });
 
-  await manager.weft('network', 'create', 'own');
+  await manager.weft('network', 'create', '--attachable', 'own');
   await manager.weft('network', 'create', 'common');
   const site = await startScript(lab, client, 'dns-upstream.ts', [client.address]);
   await site.until(/^ready$/);
@@ -103,6 +103,21 @@ test("a task's names have the same answer on every node", {
     t.same(await firstAnswers(two, shop, 1), [await addressOf(two, shop, 'own')]);
     const questions = ['shop', 'tasks.shop', 'shop @127.0.0.11'];
     t.same(await ask(two, members[1], ...questions), [vips.shop, '', vips.shop]);
+    await docker(
+      two,
+      'run',
+      '--detach',
+      '--name',
+      'guest',
+      '--network',
+      'own',
+      TOOLS_IMAGE,
+      'sleep',
+      '1d',
+    );
+    const isRedirected = async () =>
+      (await ask(two, 'guest', 'shop'))[0] === vips.shop || undefined;
+    await t.resolves(eventually("a user's container gets the VIP too", isRedirected));
   });
 
   await t.test(

@@ -311,7 +311,9 @@ export class ContainerEndpoints implements EndpointDevices {
     if (servers.length > 0) return servers.map(parseIp);
     // Some engines' fix of CVE-2024-29018 forwards nothing from internal networks, not even to weft.
     const isInternal = this.#inSandbox(record.sandboxKey).every(({ network }) => network.internal);
-    return isInternal || upstreams.isHostAsked ? 'container' : upstreams.servers;
+    // weft should answer before the engine, but only the engine's forwarding can reach `dns-upstream`.
+    const staysBehind = this.#deps.resolvers.hasOwnUpstreams && !upstreams.isHostAsked;
+    return staysBehind && !isInternal ? upstreams.servers : 'container';
   }
 
   /** Lets weft's DNS server ask the servers that the redirection bypasses. */

@@ -21,7 +21,7 @@ export interface ContainerResolversDeps {
   /** Checks whether an address is a gateway, on which weft's DNS server listens. */
   readonly isGateway: (address: string) => boolean;
   /** Undefined if this node serves no DNS. */
-  readonly names: Pick<Names, 'setEngineResolver' | 'setNamespace'> | undefined;
+  readonly names: Pick<Names, 'setEngineResolver' | 'setNamespace' | 'hasOwnUpstreams'> | undefined;
   /** Returns the engine's Docker API version, or undefined if the engine has not responded yet. */
   readonly apiVersion: () => string | undefined;
   /** Translates a path of the engine's mount namespace. Throws if the engine is unreachable. */
@@ -59,6 +59,11 @@ export class ContainerResolvers {
   /** Ids of the containers with a registered server. */
   get containers(): ReadonlySet<string> {
     return new Set([...this.#resolvers.values()].map(({ containerId }) => containerId));
+  }
+
+  /** True if weft's upstreams differ from the engine's. */
+  get hasOwnUpstreams(): boolean {
+    return this.#deps.names?.hasOwnUpstreams === true;
   }
 
   /**
