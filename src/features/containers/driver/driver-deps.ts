@@ -55,7 +55,7 @@ export interface EndpointDevices {
   /** Updates an endpoint's DNS names and the container to which the endpoint belongs. */
   describe(endpoint: EngineEndpointRecord): void;
   /** Ensures that the container's namespace is configured, after the engine reported its start. */
-  settle(endpointId: string, dnsServers: readonly string[]): void;
+  settle(endpointId: string): void;
   /**
    * Detaches an endpoint from its network. Does nothing if the endpoint is not open.
    *

@@ -92,6 +92,8 @@ const endpointSchema = lazyObject(() => ({
   isTask: z.boolean(),
   /** Container of that task. An earlier weft did not save it. */
   containerId: z.string().exactOptional(),
+  /** Name servers of a user's container. Absent until Docker has reported them. */
+  dnsServers: z.array(z.string()).exactOptional(),
 }));
 
 /** Complete state that weft's Docker network driver saves on disk. */

@@ -192,14 +192,14 @@ export class EngineFollower implements EngineListener {
       const endpoint = driverState.endpoints.get(endpointId);
       if (endpoint === undefined) continue;
       if (!endpoint.isTask) {
-        this.#describe(endpoint, { ...container, aliases });
+        this.#describe({ ...endpoint, dnsServers: [...container.dns] }, { ...container, aliases });
         leases.name(endpoint.clusterId, endpoint.address, container.name);
       } else if (endpoint.containerId === undefined) {
         const completed = { ...endpoint, containerId: container.id };
         driverState.updateEndpoint(completed);
         ends.describe(completed);
       }
-      if (container.isRunning) ends.settle(endpointId, container.dns);
+      if (container.isRunning) ends.settle(endpointId);
     }
     await saved.save();
   }

@@ -52,8 +52,6 @@ interface Endpoint {
   readonly work: Serial;
   /** Name of the interface in its container. Undefined until the container is set up. */
   name: string | undefined;
-  /** Name servers that the user has given to the container or to its service. */
-  servers: readonly string[];
   /** Selection of the redirected queries, as JSON, when the rules were last written. */
   redirected: string | undefined;
   readonly closed: AbortController;
@@ -99,6 +97,7 @@ export class ContainerEndpoints implements EndpointDevices {
     const owner = ownerOf(record);
     if (prepared !== undefined) this.#deps.ports.transfer(ownerOf(prepared.record).named.id, owner);
     const endpoint = this.#register(record, network, port);
+    this.#updateResolver(endpoint); // A task asks weft from its first instruction on.
     this.#announce(record, owner.named.id);
     void this.#whenMoved(endpoint);
   }
@@ -133,6 +132,9 @@ export class ContainerEndpoints implements EndpointDevices {
       port = await ports.open(owner, { ...place, ...found });
     }
     const endpoint = this.#register(record, network, port);
+    // The rules survive a restart. Those of an earlier weft would return its own queries to it.
+    if ((record.containerId ?? record.dnsServers) === undefined) this.#setResolver(endpoint, []);
+    else this.#updateResolver(endpoint);
     this.#announce(record, owner.named.id);
     const refresh = async (): Promise<void> => {
       if (endpoint.closed.signal.aborted) return;
@@ -167,14 +169,12 @@ export class ContainerEndpoints implements EndpointDevices {
     this.#deps.ports.setEndpointNames(ownerId, clusterId, parseIpv4(address), all);
   }
 
-  settle(endpointId: string, dnsServers: readonly string[]): void {
+  settle(endpointId: string): void {
     const endpoint = this.#endpoints.get(endpointId);
     if (endpoint === undefined) return;
-    if (!endpoint.record.isTask) endpoint.servers = dnsServers;
     const queries = this.#queriesOf(endpoint);
     if (!isSetUp(endpoint)) this.#setUp(endpoint);
-    else if (endpoint.redirected === JSON.stringify(queries))
-      this.#updateResolver(endpoint, queries);
+    else if (endpoint.redirected === JSON.stringify(queries)) this.#updateResolver(endpoint);
     else void this.#run(endpoint, (path, name) => this.#redirect(path, endpoint, name));
   }
 
@@ -222,14 +222,12 @@ export class ContainerEndpoints implements EndpointDevices {
   }
 
   #register(record: EngineEndpointRecord, network: NetworkAssignment, port: OpenedPort): Endpoint {
-    const ownerId = ownerOf(record).named.id;
     const endpoint: Endpoint = {
       record,
       network,
       port,
       sandboxKey: record.sandboxKey ?? '',
-      ownerId,
-      servers: this.#deps.task(ownerId)?.container?.dns?.nameservers ?? [],
+      ownerId: ownerOf(record).named.id,
       work: new Serial(),
       name: undefined,
       closed: new AbortController(),
@@ -237,8 +235,6 @@ export class ContainerEndpoints implements EndpointDevices {
     };
     this.#endpoints.set(record.id, endpoint);
     if (!record.isTask) this.#deps.resolvers.setSandbox(record, record.sandboxKey);
-    // A new task asks weft from its first instruction on, and older rules survive an agent restart.
-    this.#updateResolver(endpoint, this.#queriesOf(endpoint));
     this.#setNames(endpoint);
     return endpoint;
   }
@@ -291,7 +287,7 @@ export class ContainerEndpoints implements EndpointDevices {
   /** Redirects DNS queries in a container to the gateway of its first network. */
   async #redirect(path: string, endpoint: Endpoint, device: string): Promise<void> {
     const queries = this.#queriesOf(endpoint);
-    this.#updateResolver(endpoint, queries);
+    this.#updateResolver(endpoint);
     if (queries === undefined || this.#inSandbox(endpoint.record.sandboxKey)[0] !== endpoint)
       return;
     await redirectNames(path, {
@@ -303,7 +299,9 @@ export class ContainerEndpoints implements EndpointDevices {
   }
 
   /** Selects the DNS queries to redirect in an endpoint's container. */
-  #queriesOf({ servers, record }: Endpoint): NameRedirect['queries'] | undefined {
+  #queriesOf(endpoint: Endpoint): NameRedirect['queries'] | undefined {
+    const { record } = endpoint;
+    const servers = this.#serversOf(endpoint);
     const upstreams = this.#deps.resolvers.upstreams();
     if (upstreams === undefined) return undefined;
     // A task's resolv.conf names weft. Programs such as nginx are often told 127.0.0.11 instead.
@@ -317,16 +315,24 @@ export class ContainerEndpoints implements EndpointDevices {
   }
 
   /** Lets weft's DNS server ask the servers that the redirection bypasses. */
-  #updateResolver(endpoint: Endpoint, queries: NameRedirect['queries'] | undefined): void {
-    const { ownerId, record, servers } = endpoint;
-    const { sandboxKey, address, isTask, containerId = ownerId } = record;
-    const forwardsToWeft = isTask || queries !== 'container';
-    this.#deps.resolvers.set(
-      parseIpv4(address),
-      sandboxKey === undefined
-        ? undefined
-        : { containerId, sandboxKey, ...(forwardsToWeft && { upstreams: servers }) },
-    );
+  #updateResolver(endpoint: Endpoint): void {
+    const forwardsToWeft = endpoint.record.isTask || this.#queriesOf(endpoint) !== 'container';
+    this.#setResolver(endpoint, forwardsToWeft ? this.#serversOf(endpoint) : undefined);
+  }
+
+  #setResolver(
+    { ownerId, record, closed }: Endpoint,
+    upstreams: readonly string[] | undefined,
+  ): void {
+    if (closed.signal.aborted) return; // The address may already be another client's.
+    const { sandboxKey = '', address, containerId = ownerId } = record;
+    const resolver = { containerId, sandboxKey, ...(upstreams && { upstreams }) };
+    this.#deps.resolvers.set(parseIpv4(address), resolver);
+  }
+
+  /** Returns the name servers that the user has given to a container or to its service. */
+  #serversOf({ ownerId, record }: Endpoint): readonly string[] {
+    return record.dnsServers ?? this.#deps.task(ownerId)?.container?.dns?.nameservers ?? [];
   }
 
   /**
