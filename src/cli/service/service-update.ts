@@ -83,8 +83,8 @@ async function updateService(cli: Cli, reference: string, options: UpdateOptions
     const spec = await withRules(cli.client(), changed, options);
     if (options.image === undefined) return spec;
     const { TaskTemplate = {} } = stored;
-    // An unchanged image normally stays as it is, so that the tasks keep running. `--force` replaces
-    // the tasks in any case, and `--no-resolve-image` removes a digest.
+    // After a failed lookup, `--force` lets the nodes pull the tag. So does `--no-resolve-image`,
+    // which removes a digest.
     const isUnpinning =
       options.resolveImage === false && TaskTemplate.ContainerSpec?.Image?.includes('@');
     return await images.resolve(spec, options.force || isUnpinning ? undefined : { TaskTemplate });

@@ -14,3 +14,8 @@ export function dockerRefusalOf(message: string): DockerRefusal | undefined {
   const codes = Object.keys(DOCKER_REFUSALS) as DockerRefusal[];
   return codes.find((code) => message.includes(DOCKER_REFUSALS[code]));
 }
+
+/** Checks for a registry's refusal of a client, which the engine may pass on with status 500. */
+export function isRegistryDenial(message: string): boolean {
+  return /no basic auth credentials|\bunauthorized\b|\bdenied:|\b403 Forbidden/i.test(message);
+}
