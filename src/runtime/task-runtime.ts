@@ -166,11 +166,16 @@ export interface TaskRuntime {
    *
    * @param signal - Aborts when the task should no longer run. The call may then reject with the
    *   signal's reason.
+   * @param onProgress - Receives the progress of a long preparation, seldom enough to store it.
    * @returns the path of the task's network namespace. Its only interface is loopback, which is up.
    *   Undefined if the runtime creates the namespace and its interfaces at start.
    * @throws {RuntimeError} if this node lacks something that the service requires
    */
-  prepare(task: TaskAssignment, signal: AbortSignal): Promise<string | undefined>;
+  prepare(
+    task: TaskAssignment,
+    signal: AbortSignal,
+    onProgress?: (text: string) => void,
+  ): Promise<string | undefined>;
 
   /** Waits until no task that should be gone can write to the mounts of a prepared task. */
   awaitWriters?(task: TaskAssignment, wait: WriterWait): Promise<void>;

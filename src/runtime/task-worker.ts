@@ -235,7 +235,9 @@ export class TaskWorker {
           `Cannot run the task: this node has no ${assignment.runtime} runtime`,
         );
       }
-      const netnsPath = await runtime.prepare(assignment, this.#cancellation.signal);
+      const netnsPath = await runtime.prepare(assignment, this.#cancellation.signal, (text) =>
+        this.#showProgress(text),
+      );
       const containerId = runtime.containerId?.(assignment.id);
       const remoteVolumes = runtime.remoteVolumes?.(assignment.id) ?? [];
       return {
@@ -249,6 +251,12 @@ export class TaskWorker {
       await this.#fail('rejected', error);
       return undefined;
     }
+  }
+
+  /** Reports a message without saving it, because a restarted agent prepares the task anew. */
+  #showProgress(message: string): void {
+    if (this.#isClosed || this.status.state !== 'preparing') return;
+    this.#deps.report({ ...this.status, message });
   }
 
   async #attach(netnsPath: string | undefined): Promise<Pick<StatusChange, 'ports'>> {

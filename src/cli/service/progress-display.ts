@@ -1,6 +1,7 @@
 import { countOf } from '../../core/phrases.ts';
 import type { Terminal } from '../common/terminal.ts';
 import type { Convergence } from './convergence.ts';
+import { pullProgressOf } from './task-references.ts';
 
 /** Maximum number of tasks or services that get a line each (Docker's `maxProgressBars`). */
 const LINES_MAX = 20;
@@ -61,11 +62,12 @@ export class ProgressDisplay {
     const errors = progress.slots
       .filter(({ error, isDone }) => error !== '' && !isDone)
       .map((slot) => `${taskPrefix}${slot.name}: ${slot.error}`);
+    const pulls = pullLines(progress).map((line) => taskPrefix + line);
     const isVerifying = countdownOf(view) !== undefined && !isInteractive;
     return [
       ...(rollback === undefined ? [] : [`${prefix}rollback: ${rollback}`]),
       ...(isInteractive ? [] : [this.#overall(view)]),
-      ...(isInteractive && !this.#isList ? [] : errors),
+      ...(isInteractive && !this.#isList ? [] : [...errors, ...pulls]),
       ...(isVerifying ? [`${prefix}verify: Waiting to verify that tasks are stable...`] : []),
       ...notes.map((note) => prefix + note),
     ];
@@ -105,6 +107,13 @@ function countdownOf({ progress, verifyMs }: ServiceView): string | undefined {
 function taskLines(progress: Convergence): string[] {
   if (progress.slots.length > LINES_MAX) return [];
   return progress.slots.map(
-    ({ name, state, error, isDone }) => `${name}: ${isDone || error === '' ? state : error}`,
+    ({ name, state, error, isDone, task }) =>
+      `${name}: ${pullProgressOf(task) ?? (isDone || error === '' ? state : error)}`,
   );
+}
+
+/** Describes only the first slot that pulls, because each of these lines stays in the output. */
+function pullLines({ slots }: Convergence): string[] {
+  const slot = slots.find(({ task }) => pullProgressOf(task) !== undefined);
+  return slot === undefined ? [] : [`${slot.name}: ${pullProgressOf(slot.task)}`];
 }

@@ -2,12 +2,13 @@ import { NANOSECONDS_PER_MS } from '../../core/durations.ts';
 import { isGlobal, isJob } from '../../protocol/docker/service-spec.ts';
 import type { ServiceSpec, Task } from '../common/docker-types.ts';
 import type { Convergence, SlotProgress } from './convergence.ts';
+import { pullProgressOf } from './task-references.ts';
 
 /** Timeout without progress. A task that waits for a rebooting node needs this time. */
 export const STALL_TIMEOUT_MS = 300_000;
 /**
- * Timeout for a slot's first task to pull its image or to pass its health check. The API does not
- * show the progress of either step.
+ * Timeout for a slot's first task to pull its image or to pass its health check. The API shows no
+ * progress of a health check, nor of an older agent's pull.
  */
 const START_TIMEOUT_MS = 1_800_000;
 /** Maximum number of attempts in one slot of a job that count as progress. */
@@ -35,6 +36,8 @@ export interface Stall {
 interface SlotHistory {
   /** Index in {@link STEPS} of the furthest state that a task of the slot has reached. */
   step: number;
+  /** Last progress of the pull of the slot's first task. */
+  pull?: string | undefined;
   /**
    * IDs of the tasks that exited during the wait. The manager's task history is too short to count
    * restarts. The set is BOUNDED by the restarts during one wait.
@@ -126,10 +129,12 @@ export class StallDetector {
     const stepBefore = history.step;
     // A rollback makes a slot outdated, and the slot then begins again.
     history.step = slot.isUpToDate ? Math.max(stepBefore, STEPS.indexOf(slot.state)) : -1;
+    const pullBefore = history.pull;
+    if (slot.ended.length === 0) history.pull = pullProgressOf(slot.task);
     // A job's task may run for hours, and may need several attempts.
     const isWorking = slot.state === 'running' || history.exits.size > exitsBefore;
     const mayRetry = isOfJob && history.exits.size < JOB_ATTEMPTS_MAX;
-    return history.step !== stepBefore || (mayRetry && isWorking);
+    return history.step !== stepBefore || history.pull !== pullBefore || (mayRetry && isWorking);
   }
 
   #history({ name }: SlotProgress): SlotHistory {
@@ -143,10 +148,11 @@ export class StallDetector {
   }
 }
 
-function describeState({ state, isUpToDate, ended }: SlotProgress): string {
+function describeState({ state, isUpToDate, ended, task }: SlotProgress): string {
   if (!isUpToDate) return 'still has the previous spec';
   if (ended.length > 0 && state !== 'pending') return 'has exited';
-  if (state === 'preparing') return 'is preparing, such as by pulling its image';
+  if (state === 'preparing')
+    return `is ${pullProgressOf(task) ?? 'preparing, such as by pulling its image'}`;
   return state === 'starting' ? 'is starting, and is not healthy yet' : `is ${state}`;
 }
 

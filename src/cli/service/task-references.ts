@@ -116,3 +116,9 @@ async function tasksOf(client: AgentClient, serviceId: string): Promise<Task[]> 
 export function newestFirst(tasks: readonly Task[]): Task[] {
   return tasks.toSorted((a, b) => (b.CreatedAt ?? '').localeCompare(a.CreatedAt ?? ''));
 }
+
+/** Returns the progress of a task's pull. Without one, the message only repeats the state. */
+export function pullProgressOf(task: Task | undefined): string | undefined {
+  const { State, Message } = task?.Status ?? {};
+  return State === 'preparing' && Message && Message !== State ? Message : undefined;
+}

@@ -13,7 +13,7 @@ import { age, type Column, listFormat, ONLY_IDS, printList, type Row } from '../
 import { formatPorts } from '../output/port-list.ts';
 import { marked } from './canary-progress.ts';
 import { closedPortsText } from './port-progress.ts';
-import { slotOf } from './task-references.ts';
+import { pullProgressOf, slotOf } from './task-references.ts';
 
 /** Columns of `service ps`, `node ps` and `stack ps`, as in Docker. */
 const TASK_COLUMNS: readonly Column[] = [
@@ -23,7 +23,7 @@ const TASK_COLUMNS: readonly Column[] = [
   ['NODE', 'Node'],
   ['DESIRED STATE', 'DesiredState'],
   ['CURRENT STATE', 'CurrentState'],
-  ['ERROR', (row) => String(row.Error || row.Ejection || row.ClosedPorts || '')],
+  ['ERROR', (row) => String(row.Error || row.Ejection || row.ClosedPorts || row.Progress || '')],
   ['PORTS', 'Ports'],
 ];
 const RAW_FIELDS = {
@@ -129,6 +129,7 @@ function taskRows(tasks: readonly Task[], names: Names, options: TaskRowOptions)
     const name = shown[index] ?? '';
     const isPredecessor = shown[index - 1] === name;
     const ejection = task.Status?.Ejection;
+    const progress = pullProgressOf(task);
     const state = capitalize(task.Status?.State ?? 'unknown');
     return {
       ID: options.trunc ? shortId(task.ID ?? '') : (task.ID ?? ''),
@@ -144,6 +145,7 @@ function taskRows(tasks: readonly Task[], names: Names, options: TaskRowOptions)
         names.spec?.(task.ServiceID ?? ''),
       ),
       ...closedPortsOf(task, options),
+      ...(progress && { Progress: progress }),
       ...(ejection && { Ejection: describeEjection(ejection, options.nowMs) }),
     };
   });

@@ -76,7 +76,7 @@ export interface PullProgress {
   readonly id: string;
   readonly status: string;
   /** Meaning of `status`. A `queued` layer waits for one of the engine's few download slots. */
-  readonly phase: 'queued' | 'downloading' | 'retrying' | 'other';
+  readonly phase: 'queued' | 'downloading' | 'retrying' | 'complete' | 'other';
   /** Amount of the step that is done, usually in bytes. */
   readonly current: number;
 }
@@ -380,6 +380,7 @@ export class RunClient {
 export function pullPhaseOf(status: string): PullProgress['phase'] {
   if (status === 'Pulling fs layer' || status === 'Waiting') return 'queued';
   if (status === 'Downloading') return 'downloading';
+  if (status === 'Pull complete') return 'complete';
   return status.startsWith('Retrying') ? 'retrying' : 'other';
 }
 

@@ -17,6 +17,7 @@ import type { DockerImages } from './docker-images.ts';
 import type { DockerTask } from './docker-task.ts';
 import type { DockerOwner, DockerTasks } from './docker-tasks.ts';
 import type { DockerVolumes } from './docker-volumes.ts';
+import type { PullWait } from './image-pull.ts';
 import type { ResolverFiles } from './resolver-files.ts';
 import { TASK_LABEL } from './swarm-tasks.ts';
 
@@ -55,12 +56,11 @@ export class ContainerCreator {
   /**
    * Creates a task's container unless it exists. Safe to repeat, even after an interrupted call.
    *
-   * @param signal - Aborts the wait for the image pull.
    * @throws {RuntimeError} if this node lacks something that the task requires
    * @throws {EngineRefusal} with the engine's message, if the engine refuses a request
    * @throws {EngineError} if the engine is unreachable
    */
-  async create(assignment: TaskAssignment, task: DockerTask, signal: AbortSignal): Promise<void> {
+  async create(assignment: TaskAssignment, task: DockerTask, wait: PullWait): Promise<void> {
     const container = containerOf(assignment);
     const { client, files, volumes, networks: engineNetworks } = this.#deps;
     task.networkIds = assignment.attachments.map(({ networkId }) => networkId);
@@ -69,7 +69,7 @@ export class ContainerCreator {
     const mounted = await files.write(assignment);
     const ensured = task.networkIds.map((networkId) => engineNetworks.ensure(networkId));
     const networks = await Promise.all(ensured);
-    await abortable(this.#deps.images.fetch(container), signal);
+    await abortable(this.#deps.images.fetch(container, wait), wait.signal);
     const logged = await this.#deps.logs.apply(container);
     const takesAllNetworks = await client.takesAllNetworks();
     const resolver = await this.#deps.resolvers.write(assignment, networks[0]?.nameservers[0]);

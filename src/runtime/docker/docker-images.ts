@@ -6,7 +6,7 @@ import { type ImageName, imageName, isFixedImage } from '../../protocol/docker/i
 import type { ContainerAssignment } from '../../protocol/session-protocol.ts';
 import type { ReadContent } from '../task-confinement.ts';
 import { RuntimeError } from '../task-runtime.ts';
-import { PullWatch } from './pull-watch.ts';
+import { ImagePull, type PullWait } from './image-pull.ts';
 import type { PulledImages } from './pulled-images.ts';
 
 export interface DockerImagesDeps {
@@ -16,10 +16,11 @@ export interface DockerImagesDeps {
   readonly content: ReadContent;
 }
 
-interface Pull {
+interface SharedPull {
   /** Image and credentials. */
   readonly key: string;
-  readonly watch: PullWatch;
+  readonly repository: string;
+  readonly pull: ImagePull;
   readonly done: Promise<void>;
 }
 
@@ -27,7 +28,7 @@ interface Pull {
 export class DockerImages {
   readonly #deps: DockerImagesDeps;
   /** Pulls in progress. BOUNDED by the tasks that start within the deadline of a pull. */
-  readonly #pulls = new Set<Pull>();
+  readonly #pulls = new Set<SharedPull>();
 
   constructor(deps: DockerImagesDeps) {
     this.#deps = deps;
@@ -41,53 +42,65 @@ export class DockerImages {
    * `daemon/cluster/executor/container/controller.go`, Prepare), or as soon as it stalls.
    *
    * Tasks with the same image and credentials share one pull, unless it has stalled: the registry
-   * may answer a new one. A pull continues even if no task waits for it.
+   * may answer a new one. A pull continues after its tasks have taken the local image.
    *
    * @throws {RuntimeError} if the pull fails, and the engine lacks the image
    * @throws {EngineError} if the engine is unreachable
+   * @throws the reason of the wait's signal, if that aborts during the pull
    */
-  async fetch({ image, registryAuthId }: ContainerAssignment): Promise<void> {
+  async fetch({ image, registryAuthId }: ContainerAssignment, wait: PullWait): Promise<void> {
     const name = imageName(image);
     if (name === undefined) return;
-    const { client, scope, pulled } = this.#deps;
+    const { client, pulled } = this.#deps;
     const reference = qualifiedImage(image);
     await pulled.idle;
     if (isFixedImage(image) && (await client.hasImage(reference))) return;
-    const { done, watch } = this.#pull(reference, name, registryAuthId);
+    wait.signal.throwIfAborted();
+    const shared = this.#join(reference, name, registryAuthId);
+    await shared.pull.attend(wait, this.#untilUsable(reference, shared, wait));
+  }
+
+  async #untilUsable(image: string, { pull, done }: SharedPull, wait: PullWait): Promise<void> {
+    const { client, scope } = this.#deps;
     try {
-      if (!(await Promise.race([done, watch.stalled]))) return;
-      if (!(await client.hasImage(reference))) return await done;
+      if (!(await Promise.race([done, pull.watch.stalled])) || wait.signal.aborted) return;
+      if (!(await client.hasImage(image))) return await done;
       scope.log.warn({ image }, 'the pull makes no progress, using the local image');
     } catch (error) {
-      if (error instanceof EngineError) throw error;
+      if (error instanceof EngineError || wait.signal.aborted) throw error;
       if (scope.isClosed) throw agentStops(error);
       scope.log.warn({ image, error: String(error) }, 'pulling image failed');
-      if (await client.hasImage(reference)) return;
-      const reason = `No such image: ${reference} (the pull failed: ${errorText(error)})`;
+      if (await client.hasImage(image)) return;
+      const reason = `No such image: ${image} (the pull failed: ${errorText(error)})`;
       throw new RuntimeError({ code: 'ENGINE_REFUSED', reason }, { cause: error });
     }
   }
 
-  #pull(reference: string, name: ImageName, authId: string | undefined): Pull {
+  #join(reference: string, name: ImageName, authId: string | undefined): SharedPull {
+    // The engine downloads a layer once for all pulls, so a new one would wait on the dead connection.
+    for (const { repository, pull } of this.#pulls) {
+      if (repository === name.name) pull.restartIfStuck();
+    }
     const key = JSON.stringify([reference, authId]);
-    const shared = [...this.#pulls].find((one) => one.key === key && !one.watch.hasStalled);
-    if (shared !== undefined) return shared;
+    const found = [...this.#pulls].find((one) => one.key === key && one.pull.isAlive);
+    if (found !== undefined) return found;
     const { client, scope, pulled } = this.#deps;
     const auth = this.#auth(authId);
-    const watch = new PullWatch(scope);
+    const pull = new ImagePull(scope);
     const onProgress = (progress: PullProgress): void => {
-      if (!watch.take(progress) || progress.phase !== 'downloading') return;
-      for (const other of this.#pulls) other.watch.queueMoved();
+      if (!pull.watch.take(progress) || progress.phase !== 'downloading') return;
+      for (const other of this.#pulls) other.pull.watch.queueMoved();
     };
+    const request = (signal: AbortSignal) => client.pull(name, auth, { signal, onProgress });
     const done = pulled
-      .record(reference, () => client.pull(name, auth, { signal: watch.start(), onProgress }))
+      .record(reference, () => pull.run(request))
       .finally(() => {
-        this.#pulls.delete(pull);
-        return watch.close();
+        this.#pulls.delete(shared);
+        return pull.close();
       });
-    const pull: Pull = { key, watch, done };
-    this.#pulls.add(pull);
-    return pull;
+    const shared: SharedPull = { key, repository: name.name, pull, done };
+    this.#pulls.add(shared);
+    return shared;
   }
 
   #auth(contentId: string | undefined): string | undefined {

@@ -97,10 +97,15 @@ export class DockerRuntime implements TaskRuntime {
     return [{ ...found, state: 'running', pid: state.pid }];
   }
 
-  async prepare(assignment: TaskAssignment, signal: AbortSignal): Promise<undefined> {
+  async prepare(
+    assignment: TaskAssignment,
+    signal: AbortSignal,
+    onProgress?: (text: string) => void,
+  ): Promise<undefined> {
     const task = this.#tasks.open(assignment);
     await this.#networkReleases.idle; // Later releases see that this task needs its networks.
-    await this.#callEngine(() => this.#creator.create(assignment, task, signal), signal);
+    const wait = { signal, onProgress };
+    await this.#callEngine(() => this.#creator.create(assignment, task, wait), signal);
   }
 
   async awaitWriters(assignment: TaskAssignment, wait: WriterWait): Promise<void> {

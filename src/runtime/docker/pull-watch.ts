@@ -1,5 +1,6 @@
 import type { CancelSchedule } from '../../core/capabilities.ts';
 import { isSameJson } from '../../core/json-values.ts';
+import { countOf } from '../../core/phrases.ts';
 import type { Scope } from '../../core/scope.ts';
 import type { PullProgress } from '../../io/docker/run-client.ts';
 
@@ -13,15 +14,17 @@ const DEADLINE_MS = 300_000;
 /** Tells a slow pull from one that makes no progress. */
 export class PullWatch {
   readonly #scope: Scope;
-  readonly #abort = new AbortController();
-  readonly #stall = Promise.withResolvers<true>();
-  /** Last report about each layer. BOUNDED by the layers of the image. */
-  readonly #layers = new Map<string, PullProgress>();
+  readonly #expiry = new AbortController();
+  /** Last report about each layer, or about the image. BOUNDED by the layers of the image. */
+  readonly #reports = new Map<string, PullProgress>();
+  /** Downloaded bytes of each layer that the engine lacked. BOUNDED by the layers of the image. */
+  readonly #layerBytes = new Map<string, number>();
+  #stall = Promise.withResolvers<true>();
   #cancel: CancelSchedule | undefined;
-  #hasStalled = false;
+  #isStalled = false;
 
   constructor(scope: Scope) {
-    this.#scope = scope.child();
+    this.#scope = scope;
   }
 
   /** Resolves when a task that has a local image should wait no longer. */
@@ -29,41 +32,66 @@ export class PullWatch {
     return this.#stall.promise;
   }
 
-  get hasStalled(): boolean {
-    return this.#hasStalled;
+  /** True from a stall until the next progress. */
+  get isStalled(): boolean {
+    return this.#isStalled;
   }
 
-  /** Starts the timers. Returns the signal that ends the pull. */
-  start(): AbortSignal {
+  /** True while a layer's download is queued or under way. */
+  get awaitsLayer(): boolean {
+    return this.#count('queued') + this.#count('downloading') > 0;
+  }
+
+  /** Aborts when the pull has had no progress until its deadline. */
+  get expired(): AbortSignal {
+    return this.#expiry.signal;
+  }
+
+  /** Starts the timers for a new request, and forgets the reports of an earlier one. */
+  start(): void {
+    this.#reports.clear();
+    this.#layerBytes.clear();
     this.#expect(ANSWER_MS);
-    return AbortSignal.any([this.#abort.signal, this.#scope.signal]);
   }
 
   /** Returns true if a report shows progress. Engines also repeat reports, and count down to a retry. */
   take(report: PullProgress): boolean {
-    if (report.phase === 'retrying') return false;
-    if (isSameJson(report, this.#layers.get(report.id))) return false;
-    this.#layers.set(report.id, report);
+    const { id, phase, current } = report;
+    if (phase === 'retrying' || isSameJson(report, this.#reports.get(id))) return false;
+    this.#reports.set(id, report);
+    if (phase === 'queued' || phase === 'downloading') this.#layerBytes.set(id, current);
     this.#expect(PAUSE_MS);
     return true;
   }
 
   /** Counts the download of another image as progress, if this pull may be waiting behind it. */
   queueMoved(): void {
-    if ([...this.#layers.values()].some(({ phase }) => phase === 'queued')) this.#expect(PAUSE_MS);
+    if (this.#count('queued') > 0) this.#expect(PAUSE_MS);
   }
 
-  close(): Promise<void> {
-    return this.#scope.close();
+  /** Returns a text that changes only with the pull's progress, and at a stall. */
+  describe(): string {
+    const layers = [...this.#layerBytes];
+    if (layers.length === 0) return 'pulling image: waiting for the registry';
+    const done = layers.filter(([id]) => this.#reports.get(id)?.phase === 'complete').length;
+    const megabytes = (layers.reduce((sum, [, bytes]) => sum + bytes, 0) / 1e6).toFixed(1);
+    const figures = `${done} of ${countOf(layers.length, 'layer')}, ${megabytes} MB downloaded`;
+    return `pulling image: ${figures}${this.#isStalled ? ', stalled' : ''}`;
+  }
+
+  #count(phase: PullProgress['phase']): number {
+    return [...this.#reports.values()].filter((report) => report.phase === phase).length;
   }
 
   #expect(withinMs: number): void {
+    if (this.#isStalled) this.#stall = Promise.withResolvers();
+    this.#isStalled = false;
     this.#cancel?.();
     this.#cancel = this.#scope.after(withinMs, () => {
-      this.#hasStalled = true;
+      this.#isStalled = true;
       this.#stall.resolve(true);
       this.#cancel = this.#scope.after(DEADLINE_MS - withinMs, () =>
-        this.#abort.abort(new Error(`no progress for ${DEADLINE_MS / 60_000} minutes`)),
+        this.#expiry.abort(new Error(`no progress for ${DEADLINE_MS / 60_000} minutes`)),
       );
     });
   }

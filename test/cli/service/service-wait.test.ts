@@ -234,3 +234,14 @@ test('each step of a wait outlasts connections that the agent closes', async (t)
     t.match(result, { code: 0, stderr: /^$/, stdout: 'Service converged' }, route);
   }
 });
+
+test("a wait prints each change of a pull's progress once", async (t) => {
+  const messages = ['preparing', 'pulling image: a', 'pulling image: b'];
+  const { code, stdout } = await update(t, '--force', (poll) => {
+    const Message = messages[Math.floor(poll / SECOND)];
+    const Status = Message ? ({ State: 'preparing', Message } as const) : task('running').Status!;
+    return { tasks: [{ ...task('running'), Status }] };
+  });
+  t.equal(code, 0);
+  t.same(stdout.match(/^1: .*/gm), ['1: pulling image: a', '1: pulling image: b']);
+});

@@ -69,6 +69,18 @@ test('a rollback makes progress in slots that the update had finished', async (t
   t.equal(stallsAt({}, slotsAt), undefined);
 });
 
+test("the progress of a slot's first pull is progress", async (t) => {
+  const pulling = (minute: number, ended: string[] = []) => {
+    const Message = `pulling image: ${Math.min(minute, 100)}`;
+    return [slot('preparing', { ended, task: { Status: { State: 'preparing', Message } } })];
+  };
+  t.equal(stallsAt({}, pulling), 130);
+  t.equal(
+    stallsAt({}, (minute) => pulling(minute, ['failed'])),
+    5,
+  );
+});
+
 test("a first pull or health check has 30 minutes, plus the service's own periods", async (t) => {
   t.equal(
     stallsAt({}, () => [slot('preparing')]),

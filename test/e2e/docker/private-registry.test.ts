@@ -3,7 +3,7 @@ import { mkdirSync, writeFileSync } from 'node:fs';
 import { test } from 'tap';
 import { docker } from '../../support/docker/docker-command.ts';
 import { borrowEngines } from '../../support/docker/shared-engines.ts';
-import { startScript, WEFT } from '../../support/lab/cluster.ts';
+import { eventually, startScript, WEFT } from '../../support/lab/cluster.ts';
 import { canMakeLab } from '../../support/lab/lab.ts';
 
 const HELPER = `#!/bin/sh\necho '{"Username":"ann","Secret":"secret"}'\n`;
@@ -41,6 +41,22 @@ test('the CLI pins a private image to its digest, and the node pulls the image',
   const tasksOf = async (name: string) => (await weft(`service ps -q ${name}`)).stdout;
 
   const here = '--constraint node.hostname==host1';
+  const post = (path: string) =>
+    lab.exec(manager.host, ['curl', '-sf', '--noproxy', '*', '-d', '', `${address}/${path}`]);
+  await post('stall');
+  await weft(`service create -d --name stalled ${here} --with-registry-auth ${image}`);
+  t.equal(await registry.next(), 'stalled');
+  const tasksShown = await eventually(
+    'the task shows the progress of its pull',
+    async () => {
+      const { stdout } = await manager.weft('service', 'ps', 'stalled');
+      return stdout.includes(' layer') ? stdout : undefined;
+    },
+    120_000,
+  );
+  t.match(tasksShown, /Preparing .* pulling image: 0 of 1 layer, [\d.]+ MB downloaded/);
+  // The next service gets the layer only if this ends the stalled download.
+  await weft('service rm stalled');
   const created = await weft(`service create --name web ${here} --with-registry-auth ${image}`);
   t.match(created, { stdout: 'verify: Service converged', stderr: /^$/ });
   t.match(await imageOf('web'), [`${image}@${first}`, { length: 2 }]);
@@ -52,8 +68,10 @@ test('the CLI pins a private image to its digest, and the node pulls the image',
   const tasks = await tasksOf('web');
   await weft(`${update} web`);
   t.equal(await tasksOf('web'), tasks, 'an unchanged image replaces no task');
-  await lab.exec(manager.host, ['curl', '-sf', '--noproxy', '*', '-d', '', `${address}/push`]);
-  await weft(`${update} -d theirs`);
+  await post('push');
+  const plainUpdate = `service update -d --image ${image} theirs`;
+  await t.rejects(manager.weft(...plainUpdate.split(' ')), /has moved .*: use "docker login/);
+  await weft(plainUpdate);
   t.equal((await imageOf('theirs'))[0], `${image}@${await registry.next()}`, 'a tag may move');
 
   for (const [name, reference, reason] of [

@@ -2,7 +2,8 @@
 // address, and then the digest of each version of its image.
 //
 // Every tag of `team/app` names the current version, and `POST /push` adds a version. Requests for
-// the repository `silent` get no response.
+// the repository `silent` get no response. After `POST /stall`, the next download of a layer stops
+// halfway, as on a dead connection, and prints `stalled`.
 import { createHash } from 'node:crypto';
 import { createServer } from 'node:http';
 import { gzipSync } from 'node:zlib';
@@ -15,6 +16,7 @@ const PLATFORM = { architecture: process.arch === 'x64' ? 'amd64' : process.arch
 const files = await imageFiles(BUSYBOX_IMAGE);
 const blobs = new Map<string, { readonly mediaType: string; readonly data: Buffer }>();
 let current = '';
+let stallsNext = false;
 
 function digestOf(data: Buffer): string {
   return `sha256:${createHash('sha256').update(data).digest('hex')}`;
@@ -46,8 +48,9 @@ function push(): void {
 
 createServer(({ url = '', headers }, response) => {
   if (url.startsWith('/v2/silent/')) return;
-  if (url === '/push') {
-    push();
+  if (url === '/push' || url === '/stall') {
+    if (url === '/push') push();
+    else stallsNext = true;
     response.end();
     return;
   }
@@ -71,7 +74,11 @@ createServer(({ url = '', headers }, response) => {
     'content-length': blob.data.length,
     'docker-content-digest': digest,
   });
-  response.end(blob.data);
+  if (stallsNext && blob.mediaType.endsWith('.gzip')) {
+    stallsNext = false;
+    console.log('stalled');
+    response.write(blob.data.subarray(0, blob.data.length / 2));
+  } else response.end(blob.data);
 }).listen(ADDRESS, () => {
   console.log(`${ADDRESS.host}:${ADDRESS.port}`);
   push();
