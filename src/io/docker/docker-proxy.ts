@@ -40,8 +40,11 @@ interface Opening {
   readonly headBytes: number;
 }
 
-/** Four times the limit of Node.js. A larger head goes to Node's server, which rejects it. */
-const HEAD_BYTES_MAX = 64 * 1024;
+/**
+ * Limit of the Docker Engine (Go's `DefaultMaxHeaderBytes`). dockerode repeats a service's spec in
+ * the query. A larger head goes to Node's server, which rejects it.
+ */
+export const HEAD_BYTES_MAX: number = 1024 * 1024;
 const LINE_FEED = 10;
 const CARRIAGE_RETURN = 13;
 

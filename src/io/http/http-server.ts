@@ -1,5 +1,5 @@
 import { chmod, mkdir, rm, stat } from 'node:fs/promises';
-import { createServer, type IncomingMessage } from 'node:http';
+import { createServer, type IncomingMessage, maxHeaderSize } from 'node:http';
 import { createServer as createTlsServer } from 'node:https';
 import {
   createConnection,
@@ -14,7 +14,7 @@ import { operationFailed } from '../../core/coded-error.ts';
 import { formatHostPort } from '../../core/net/ip.ts';
 import { swarmPortAdvice } from '../../protocol/options/swarm-migration.ts';
 import type { Peer } from '../../protocol/pki/node-identity.ts';
-import { type DockerProxy, dockerProxy } from '../docker/docker-proxy.ts';
+import { type DockerProxy, dockerProxy, HEAD_BYTES_MAX } from '../docker/docker-proxy.ts';
 import { limitSegments } from '../linux/tcp-segments.ts';
 import type { TlsIdentity } from '../pki/tls-identity.ts';
 import { tlsServerOptions } from '../pki/tls-options.ts';
@@ -92,7 +92,8 @@ export async function serveHttp(
 ): Promise<HttpServer> {
   const answer = requestListener(handler);
   const limit = new ConnectionLimit(address.kind === 'unix' ? UNIX_BOUNDS : TCP_BOUNDS);
-  const http = createServer((request, response) => {
+  const options = address.kind === 'unix' ? { maxHeaderSize: HEAD_BYTES_MAX } : {};
+  const http = createServer(options, (request, response) => {
     if (others !== undefined) response.setHeader('Connection', 'close');
     // The Host header is meaningless on a unix socket. Docker's plugin client sends the socket
     // path, which is an invalid host.
@@ -228,6 +229,13 @@ function tlsServer(
     server,
     (socket) => peerBehind(socket).kind === 'node',
   );
+  // Only a follower, which forwards its socket's requests, may send long heads. Node's own listener
+  // reads the limit for each connection.
+  server.prependListener('secureConnection', (socket) => {
+    const peer = peerBehind(socket);
+    const isManager = peer.kind === 'node' && peer.identity.role === 'manager';
+    Object.assign(server, { maxHeaderSize: isManager ? HEAD_BYTES_MAX : maxHeaderSize });
+  });
   server.on('secureConnection', (socket) => {
     socket.setKeepAlive(true, KEEPALIVE_MS);
     const peer = peerBehind(socket);

@@ -458,12 +458,23 @@ test('the Docker API proxy does not forward a request again after it has looped 
   t.ok(front.engine.hasSent([front.asked[0]?.headers.get('via') ?? '']));
 });
 
+test('a query of nearly 1 MiB reaches the agent and the engine', async (t) => {
+  const front = await startFront(t);
+  const next = await rawEngine(t, front);
+  const query = `?spec=${'x'.repeat(1_000_000)}`;
+  const ours = connect(t, front);
+  ours.write(`GET /ours${query} HTTP/1.1\r\nHost: x\r\n\r\n`);
+  t.match(await rest(ours), /^HTTP\/1\.1 200 /);
+  connect(t, front).end(`GET /containers/json${query} HTTP/1.1\r\nHost: x\r\n\r\n`);
+  t.ok((await rest(await next())).startsWith(`GET /containers/json${query} `));
+});
+
 test('the Docker API proxy rejects malformed HTTP and oversized request heads', async (t) => {
   const front = await startFront(t);
   const cases = [
     ['nonsense\r\n\r\n', 'HTTP/1.1 400 '],
     ['GET /containers HTTP/1.1\n\n', 'HTTP/1.1 400 '],
-    [`GET / HTTP/1.1\r\nA: ${'x'.repeat(70_000)}`, 'HTTP/1.1 431 '],
+    [`GET / HTTP/1.1\r\nA: ${'x'.repeat(2 ** 20 + 1)}`, 'HTTP/1.1 431 '],
   ];
   for (const [bytes = '', expected = ''] of cases) {
     const client = connect(t, front);

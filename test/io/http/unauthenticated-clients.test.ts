@@ -30,7 +30,8 @@ async function serve(t: Test, handler: PeerHandler = describe) {
       },
       { peerName: 'the manager' },
     );
-  return { port: server.port, node: clientOf(node), stranger: clientOf({ trust: node.trust }) };
+  const stranger = clientOf({ trust: node.trust });
+  return { port: server.port, manager: clientOf(identity), node: clientOf(node), stranger };
 }
 
 /**
@@ -143,4 +144,14 @@ test('clients with a join token queue beyond the limit for strangers, which stil
   await t.rejects(stranger.json('POST', '/'), { message: /connection was closed/ });
   turn.resolve();
   t.same(new Set(await Promise.all(answers)), new Set(['answered']));
+});
+
+test("the manager's TLS server takes a long query only from a manager", async (t) => {
+  const { manager, node, stranger } = await serve(t);
+  const request = { query: { spec: 'x'.repeat(20_000) } };
+  for (const other of [node, stranger]) {
+    t.match(await manager.json('GET', '/', request), { kind: 'node' });
+    await t.rejects(other.json('GET', '/', request));
+    t.match(await other.json('GET', '/'), { bytes: 0 });
+  }
 });
