@@ -166,7 +166,9 @@ class ExecApi implements ConnectionHooks {
   ): Promise<z.output<S>> {
     const text = await readRawBody(client, head, BODY_BYTES_MAX);
     if (text === undefined) {
-      throw malformed(`Cannot read the body: expected a Content-Length up to ${BODY_BYTES_MAX}`);
+      throw malformed(
+        `Cannot read the body: expected a complete one of up to ${BODY_BYTES_MAX} bytes`,
+      );
     }
     return parseDockerBody(schema, text || '{}', this.#manager.scope.log, { isSecret: true });
   }
