@@ -240,11 +240,11 @@ export const SUITES = {
     install: installCurrentEngine,
   },
   tools: {
-    about: 'the real Traefik from conda-forge, as a container on both engines',
+    about: 'Traefik from conda-forge as a container: 2.11 on the older engine, 3.7 on the current',
     files: ['e2e/tools/traefik'],
     runs: 'ci',
     stage: 'parallel',
-    variants: [{}, { WEFT_TEST_DOCKERD: CURRENT_ENGINE }],
+    variants: [{ TRAEFIK: 'old' }, { WEFT_TEST_DOCKERD: CURRENT_ENGINE }],
     install: installForTools,
   },
   guide: {

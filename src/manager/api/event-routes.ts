@@ -3,6 +3,7 @@ import type { ClusterEvent } from '../events/cluster-events.ts';
 import { readEventQuery } from '../events/event-query.ts';
 import { eventStream } from '../events/event-stream.ts';
 import type { ApiContext } from './api-context.ts';
+import { isBefore } from './version-routing.ts';
 
 /** Content types for a stream of JSON objects (moby `daemon/server/httputils/jsonstream.go`). */
 const TYPES = {
@@ -12,8 +13,8 @@ const TYPES = {
   /** Older Docker clients expect this type, although the stream is no single document. */
   json: 'application/json',
 } as const;
-/** Minimum minor version of the Docker API in which `GET /events` defaults to JSON Lines. */
-const LINES_SINCE_MINOR = 52;
+/** Minimum version of the Docker API in which `GET /events` defaults to JSON Lines. */
+const LINES_SINCE = '1.52';
 /** Character that precedes each object in a JSON text sequence (RFC 7464). */
 const RECORD_SEPARATOR = '\x1e';
 
@@ -38,6 +39,5 @@ function contentType(c: Context): string {
     accepted.includes(type),
   );
   if (requested !== undefined) return requested;
-  const minor = /^\/v1\.(\d+)\//.exec(c.req.path)?.[1];
-  return minor !== undefined && Number(minor) < LINES_SINCE_MINOR ? TYPES.json : TYPES.lines;
+  return isBefore(c.req.path, LINES_SINCE) ? TYPES.json : TYPES.lines;
 }

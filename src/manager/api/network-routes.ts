@@ -30,18 +30,27 @@ import type { ApiContext } from './api-context.ts';
 import { networkObject, networkSummary } from './docker-objects.ts';
 import { predefinedObject } from './predefined-objects.ts';
 import { parseFlag } from './request-query.ts';
+import { isBefore } from './version-routing.ts';
 
 const SCOPES = ['swarm', 'global', 'local'];
 const TYPES = ['custom', 'builtin'];
 const FILTERS = ['dangling', 'driver', 'id', 'label', 'name', 'scope', 'type'];
 const PRUNE_FILTERS = ['label', 'label!', 'until'];
+/** Minimum API version whose list of networks omits their containers. */
+const SUMMARIES_SINCE = '1.28';
 
 export function networkRoutes(app: Hono, context: ApiContext): void {
   const { state, writer, clock, random } = context;
 
   app.get('/networks', (c) => {
     const networks = selectNetworks(state, c.req.query('filters'));
-    return c.json(networks.map(networkSummary));
+    if (!isBefore(c.req.path, SUMMARIES_SINCE)) return c.json(networks.map(networkSummary));
+    return c.json(
+      networks.map((network) => ({
+        ...networkSummary(network),
+        Containers: networkObject(state, network, false).Containers,
+      })),
+    );
   });
 
   app.get('/networks/:id', (c) => {

@@ -39,18 +39,24 @@ export interface ServiceView {
   readonly status?: ServiceStatus;
   /** True to fill the absent fields of the service spec with their defaults. */
   readonly withDefaults?: boolean;
+  /** True to repeat the networks in the spec's `Networks`, their only place in API 1.24. */
+  readonly withSpecNetworks?: boolean;
 }
 
 export function serviceObject(
   state: ObjectSource,
   service: ServiceRecord,
-  { status, withDefaults = false }: ServiceView = {},
+  { status, withDefaults = false, withSpecNetworks = false }: ServiceView = {},
 ): Service {
   const { spec, previous, update, job } = service;
+  const shown = (stored: ServiceSpec): ServiceSpec => {
+    const { Networks = [] } = stored.TaskTemplate;
+    return engineSpec(withSpecNetworks ? { ...stored, Networks } : stored);
+  };
   return {
     ...objectHeader(state, 'services', service),
-    Spec: engineSpec(withDefaults ? withSpecDefaults(spec) : spec),
-    ...(previous === undefined ? {} : { PreviousSpec: engineSpec(previous.spec) }),
+    Spec: shown(withDefaults ? withSpecDefaults(spec) : spec),
+    ...(previous === undefined ? {} : { PreviousSpec: shown(previous.spec) }),
     Endpoint: endpoint(state, service),
     ...(update === undefined
       ? {}

@@ -38,10 +38,14 @@ import { listResponse } from './listings.ts';
 import { logsResponse } from './log-requests.ts';
 import { checkVersion, isFlagSet } from './request-query.ts';
 import { serviceObject, serviceStatus } from './service-object.ts';
+import { isBefore } from './version-routing.ts';
 
 const FILTERS = ['id', 'label', 'mode', 'name', 'runtime'];
 /** Value of Docker's `runtime` filter that matches every weft service. */
 const CONTAINER_RUNTIME = 'container';
+
+/** Minimum API version that has `TaskTemplate.Networks`. */
+const TASK_NETWORKS_SINCE = '1.25';
 
 const AUTH_HEADER = 'X-Registry-Auth';
 /** Maximum length of the `X-Registry-Auth` header, far above the size of any registry token. */
@@ -59,23 +63,30 @@ interface HeldPorts {
 export function serviceRoutes(app: Hono, context: ApiContext): void {
   const { state, writer } = context;
   const texts = new JsonCache<ServiceRecord>(serviceObject);
+  const oldTexts = new JsonCache<ServiceRecord>((source, service) =>
+    serviceObject(source, service, { withSpecNetworks: true }),
+  );
 
   app.get('/services', (c) => {
     const services = selectServices(state.all('services'), c.req.query('filters'));
-    if (!isFlagSet(c.req.query('status'))) return listResponse(c, context, services, texts.textOf);
+    const withSpecNetworks = isBefore(c.req.path, TASK_NETWORKS_SINCE);
+    const { textOf } = withSpecNetworks ? oldTexts : texts;
+    if (!isFlagSet(c.req.query('status'))) return listResponse(c, context, services, textOf);
     const counts = discoveredCounts(state);
     const counted = services.map((service) => ({
       service,
       status: serviceStatus(state, service, counts.get(service.spec.Name ?? '')),
     }));
     return listResponse(c, context, counted, (source, { service, status }) =>
-      JSON.stringify(serviceObject(source, service, { status })),
+      JSON.stringify(serviceObject(source, service, { status, withSpecNetworks })),
     );
   });
 
   app.get('/services/:id', (c) => {
     const withDefaults = isFlagSet(c.req.query('insertDefaults'));
-    return c.json(serviceObject(state, findService(state, c.req.param('id')), { withDefaults }));
+    const withSpecNetworks = isBefore(c.req.path, TASK_NETWORKS_SINCE);
+    const service = findService(state, c.req.param('id'));
+    return c.json(serviceObject(state, service, { withDefaults, withSpecNetworks }));
   });
 
   app.post('/services/create', async (c) => {

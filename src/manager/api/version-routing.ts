@@ -1,9 +1,9 @@
 import type { MiddlewareHandler } from 'hono';
 
-/** Newest version of the Docker Engine API that weft serves. All responses use its format. */
+/** Newest version of the Docker Engine API that weft serves. Older ones get its fields too. */
 export const API_VERSION = '1.54';
 /** Minimum version of the Docker Engine API that a client may request. */
-export const API_VERSION_MIN = '1.40';
+export const API_VERSION_MIN = '1.24';
 
 /** Route pattern of a prefix such as `/v1.54` (moby `daemon/server/server.go`). */
 export const VERSION_SEGMENT = ':version{v[0-9.]+}';
@@ -11,6 +11,15 @@ const VERSION_PREFIX = /^\/v([0-9.]+)(?=\/)/;
 
 export function withoutVersion(path: string): string {
   return path.replace(VERSION_PREFIX, '');
+}
+
+export function hasVersion(path: string): boolean {
+  return VERSION_PREFIX.test(path);
+}
+
+/** Checks whether `path` requests an API version before `version`. */
+export function isBefore(path: string, version: string): boolean {
+  return compareVersions(VERSION_PREFIX.exec(path)?.[1] ?? API_VERSION, version) < 0;
 }
 
 /**
@@ -46,7 +55,7 @@ function versionRefusal(path: string): string | undefined {
 }
 
 /** Compares dotted versions. A missing or empty component is 0 (moby `api/types/versions`). */
-function compareVersions(a: string, b: string): number {
+export function compareVersions(a: string, b: string): number {
   const [left, right] = [a.split('.'), b.split('.')];
   for (let at = 0; at < Math.max(left.length, right.length); at += 1) {
     const difference = Number(left[at] ?? 0) - Number(right[at] ?? 0);

@@ -7,7 +7,7 @@ import { test } from 'tap';
 import type { Task } from '../../../src/protocol/docker/docker-api.ts';
 import { BUSYBOX_IMAGE } from '../../support/docker/docker-images.ts';
 import { startEngineCluster, stopEngines } from '../../support/docker/engine-hosts.ts';
-import { importTraefik } from '../../support/docker/traefik-image.ts';
+import { importTraefik, OLD_TRAEFIK } from '../../support/docker/traefik-image.ts';
 import { readGuide, stepsOf } from '../../support/guide-steps.ts';
 import { eventually, type LabAgent, WEFT } from '../../support/lab/cluster.ts';
 import { canMakeLab, Lab } from '../../support/lab/lab.ts';
@@ -19,6 +19,14 @@ const STEP_MS = 240_000;
 const REQUESTS = 1_000;
 const RATE = 12;
 const POLL_MS = 500;
+const IS_OLD = process.env.TRAEFIK === 'old';
+
+/** Spells the provider's flags as Traefik 2 does. */
+function withOldFlags(step: string): string {
+  return step
+    .replace(/^.*--providers\.swarm\./m, (start) => `${start}swarmMode=true\n${start}`)
+    .replaceAll('--providers.swarm.', '--providers.docker.');
+}
 
 function labelsOf(name: string): string[] {
   return [
@@ -72,11 +80,12 @@ test('Traefik works with the usual stack file', {
   const cluster = await startEngineCluster(lab, 2);
   const { hosts, manager, agents } = cluster;
   t.teardown(() => stopEngines(hosts));
-  await importTraefik(hosts[0]!.engine);
+  await importTraefik(hosts[0]!.engine, IS_OLD ? OLD_TRAEFIK : undefined);
+  const steps = stepsOf(readGuide('first-site.md', 'Use Traefik instead'));
   const client = lab.addHost('client');
   const script = [
     `weft() { '${process.execPath}' '${WEFT}' -H unix://${manager.socket} "$@"; }; cd ${lab.folder}`,
-    ...stepsOf(readGuide('first-site.md', 'Use Traefik instead')),
+    ...(IS_OLD ? steps.map(withOldFlags) : steps),
   ];
   await lab.exec(manager.host, ['sh', '-ec', script.join('\n')], STEP_MS);
   const file = join(lab.folder, 'sites.yml');

@@ -291,7 +291,7 @@ const FEATURE_APIS = new Map<Feature, unknown>([
 
 function localAgent(lab: ManagerLab, role: HostRole): LocalAgent {
   const isInCluster = role !== 'outside';
-  const version = { Version: '0.1.0', ApiVersion: '1.54', MinAPIVersion: '1.40' };
+  const version = { Version: '0.1.0', ApiVersion: '1.54', MinAPIVersion: '1.24' };
   const refuseInCluster = () => {
     if (isInCluster) throw new LocalApiError(503, 'This node is already part of a swarm');
   };

@@ -8,7 +8,7 @@ import { ApiLab, type ApiRequest, type HostRole } from './api-lab.ts';
  * API version prefixes to test: none, the oldest, the versions of Debian's and Docker's CLI, and
  * the newest.
  */
-const PREFIXES = ['', '/v1.40', '/v1.41', '/v1.47', '/v1.54'];
+const PREFIXES = ['', '/v1.24', '/v1.41', '/v1.47', '/v1.54'];
 
 const NETWORK = {
   Name: 'app',
@@ -360,16 +360,16 @@ for (const role of ['worker', 'outside'] as const) {
 test('every host refuses unsupported API versions for every operation', async (t) => {
   const refusals: readonly [string, string][] = [
     [
-      '/v1.39',
-      'client version 1.39 is too old. Minimum supported API version is 1.40, please upgrade your client to a newer version',
+      '/v1.23',
+      'client version 1.23 is too old. Minimum supported API version is 1.24, please upgrade your client to a newer version',
     ],
     [
       '/v1',
-      'client version 1 is too old. Minimum supported API version is 1.40, please upgrade your client to a newer version',
+      'client version 1 is too old. Minimum supported API version is 1.24, please upgrade your client to a newer version',
     ],
     [
       '/v1.4',
-      'client version 1.4 is too old. Minimum supported API version is 1.40, please upgrade your client to a newer version',
+      'client version 1.4 is too old. Minimum supported API version is 1.24, please upgrade your client to a newer version',
     ],
     ['/v1.99', 'client version 1.99 is too new. Maximum supported API version is 1.54'],
     ['/v1.54.1', 'client version 1.54.1 is too new. Maximum supported API version is 1.54'],

@@ -1,4 +1,4 @@
-// Traefik from conda-forge as an image. Run this file to install the program only.
+// Traefik from conda-forge as an image. Run this file to install the programs only.
 import { execFile } from 'node:child_process';
 import { rm } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -7,6 +7,9 @@ import { installFromCondaForge } from '../../../scripts/conda-forge.ts';
 import type { DockerEngine } from './docker-engine.ts';
 
 const TRAEFIK_IMAGE = 'traefik:v3.7';
+const CURRENT_TRAEFIK = '3.7.1';
+/** Release that always requests version 1.24 of Docker's API. */
+export const OLD_TRAEFIK = '2.11.2';
 
 /** Flags that keep Traefik from calling its makers. */
 export const TRAEFIK_OFFLINE: readonly string[] = [
@@ -20,19 +23,19 @@ const LOADER =
 const IMPORT_MS = 300_000;
 
 /** Installs Traefik, and returns the prefix of the installation. */
-export function installTraefik(): string {
-  return installFromCondaForge(['traefik=3.7.1']);
+export function installTraefik(version: string = CURRENT_TRAEFIK): string {
+  return installFromCondaForge([`traefik=${version}`]);
 }
 
 /**
- * Imports `traefik:v3.7` into an engine. As with the official image, a service's command lists only
- * flags. The program has 266 MB, so import it only where it runs.
+ * Imports a release into an engine, as `traefik:v3.7`. As with the official image, a service's
+ * command lists only flags. The program has 266 MB, so import it only where it runs.
  *
  * @throws {Error} without micromamba; a test that calls this belongs to the suite `tools`
  */
-export async function importTraefik(engine: DockerEngine): Promise<void> {
+export async function importTraefik(engine: DockerEngine, version?: string): Promise<void> {
   const archive = join(engine.folder, 'traefik.tar');
-  const files = ['-C', join(installTraefik(), 'bin'), 'traefik', '-C', '/', LOADER];
+  const files = ['-C', join(installTraefik(version), 'bin'), 'traefik', '-C', '/', LOADER];
   await promisify(execFile)('tar', ['--dereference', '-cf', archive, ...files]);
   const change = `ENTRYPOINT ${JSON.stringify(ENTRYPOINT)}`;
   await engine.docker(['import', '--change', change, archive, TRAEFIK_IMAGE], {
@@ -41,4 +44,6 @@ export async function importTraefik(engine: DockerEngine): Promise<void> {
   await rm(archive);
 }
 
-if (import.meta.filename === process.argv[1]) installTraefik();
+if (import.meta.filename === process.argv[1]) {
+  for (const version of [CURRENT_TRAEFIK, OLD_TRAEFIK]) installTraefik(version);
+}

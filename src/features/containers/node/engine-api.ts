@@ -3,7 +3,7 @@ import { parseJson } from '../../../core/json-values.ts';
 import { capitalize } from '../../../core/phrases.ts';
 import { type Engine, EngineError, type EngineRequest } from '../../../io/docker/engine.ts';
 import type { FetchHandler } from '../../../io/http/http-server.ts';
-import { withoutVersion } from '../../../manager/api/version-routing.ts';
+import { compareVersions, withoutVersion } from '../../../manager/api/version-routing.ts';
 import { COMPAT_HEADER, COMPAT_RELEASE } from '../../../protocol/compat-setting.ts';
 import { TASK_NETWORK_LABEL } from '../../../protocol/options/network-options.ts';
 import { isOurDriver } from '../driver/engine-follower.ts';
@@ -19,6 +19,9 @@ export type SwarmRole = 'inactive' | 'active/worker' | 'active/manager';
 const ENGINE_TIMEOUT_MS = 5_000;
 /** Headers of Docker's `/_ping` response that describe the engine. */
 const PING_HEADERS = ['builder-version', 'docker-experimental', 'ostype'];
+
+/** Engine's refusal of an old client (moby `daemon/server/middleware/version.go`). */
+const TOO_OLD = /is too old\. Minimum supported API version is (\d+\.\d+)/;
 
 const versionSchema = z.object({
   Version: z.string(),
@@ -58,7 +61,7 @@ const FAMILIES: readonly string[] = [
 /** API methods and paths that need both weft and the local Docker Engine. */
 const SHARED: readonly (readonly [methods: string, path: RegExp])[] = [
   ['GET HEAD', /^\/_ping$/],
-  ['GET HEAD', /^\/(version|info|events|networks)$/],
+  ['GET HEAD', /^\/(version|info|events|networks\/?)$/],
   ['POST', /^\/networks\/(create|prune)$/],
   ['GET HEAD DELETE', /^\/networks\/[^/]+$/],
 ];
@@ -100,15 +103,29 @@ export function withEngine(
   };
 }
 
-/** Returns the engine's response, or the error that prevented one. */
+/**
+ * Returns the engine's response, or the error that prevented one. An engine that refuses the
+ * client's API version is asked in its oldest, so that it does not hide the cluster from the client.
+ */
 async function forward(
   engine: EngineConnection,
   { method, url, signal }: Request,
   options: ForwardOptions = {},
 ): Promise<Response | EngineError> {
   const { pathname, search } = new URL(url);
+  const ask = (path: string) => engine.fetch({ method, target: path + search, signal, ...options });
   try {
-    return await engine.fetch({ method, target: pathname + search, signal, ...options });
+    const response = await ask(pathname);
+    if (response.status !== 400) return response;
+    const oldest = TOO_OLD.exec(
+      await response
+        .clone()
+        .text()
+        .catch(() => ''),
+    )?.[1];
+    if (oldest === undefined) return response;
+    discard(response);
+    return await ask(`/v${oldest}${withoutVersion(pathname)}`);
   } catch (error) {
     if (error instanceof EngineError) return error;
     throw error;
@@ -222,14 +239,6 @@ function circular({ socketPath }: EngineConnection): Response {
   return Response.json({ message }, { status: 508 });
 }
 
-/** Compares two API versions numerically, so that 1.9 sorts before 1.41. */
-function compareVersions(a: string, b: string): number {
-  const [[majorA = 0, minorA = 0], [majorB = 0, minorB = 0]] = [a, b].map((text) =>
-    text.split('.').map(Number),
-  ) as [number[], number[]];
-  return majorA - majorB || minorA - minorB;
-}
-
 /** Serves `/networks` for cluster and engine. The handler returns undefined for other paths. */
 function engineNetworks(
   weft: FetchHandler,
@@ -239,6 +248,11 @@ function engineNetworks(
   return async (request) => {
     const path = withoutVersion(new URL(request.url).pathname);
     if (path === '/networks') return await list(weft, forward, request);
+    if (path === '/networks/') {
+      const { url, method, headers, signal } = request;
+      const plain = url.replace('/networks/', '/networks');
+      return await list(weft, forward, new Request(plain, { method, headers, signal }));
+    }
     if (path === '/networks/create') return await create(weft, forward, request);
     if (path === '/networks/prune') return await prune(weft, forward, request);
     if (/^\/networks\/[^/]+$/.test(path))

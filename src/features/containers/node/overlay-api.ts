@@ -24,7 +24,7 @@ export function withOverlays(next: FetchHandler, deps: OverlayApiDeps): FetchHan
     const response = await next(request);
     const url = new URL(request.url);
     const [isNetworks, reference] =
-      /^\/networks(?:\/([^/]+))?$/.exec(withoutVersion(url.pathname)) ?? [];
+      /^\/networks(?:\/([^/]+)?)?$/.exec(withoutVersion(url.pathname)) ?? [];
     const { method, signal } = request;
     const readOverlays = () => deps.overlays().catch(() => []);
     if (!isNetworks || url.searchParams.get('scope') === 'local') return response;

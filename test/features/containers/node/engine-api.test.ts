@@ -367,3 +367,19 @@ test('the name of a network that the engine has just created finds its cluster n
   t.equal((await json('GET', '/networks/shop')).body.Id, 'shop-cluster');
   t.equal((await json('GET', '/networks/refused')).body.Id, 'refused-local');
 });
+
+test('an engine that refuses an old API version does not hide the networks', async (t) => {
+  const message =
+    'client version 1.24 is too old. Minimum supported API version is 1.44, please upgrade your client to a newer version';
+  for (const path of ['/networks', '/networks/']) {
+    const { json, requests } = make(
+      { 'GET /v1.24/networks': Response.json([{ Name: 'app' }]) },
+      {
+        'GET /v1.24/networks': Response.json({ message }, { status: 400 }),
+        'GET /v1.44/networks': Response.json([{ Name: 'bridge' }]),
+      },
+    );
+    t.same((await json('GET', `/v1.24${path}?a=b`)).body, [{ Name: 'app' }, { Name: 'bridge' }]);
+    t.equal(requests.at(-1)?.target, '/v1.44/networks?a=b');
+  }
+});

@@ -86,6 +86,7 @@ const WEFT = `
   HEAD /_ping
   GET /events
   GET /networks
+  GET /networks/
   GET /networks/{id}
   DELETE /networks/{id}
   POST /networks/create
@@ -129,7 +130,6 @@ const UNKNOWN = `
   GET /
   GET /nodes-of-old
   GET /v1.41
-  GET /networks/
   GET /networks/a/b
   POST /info
 `;
