@@ -55,6 +55,8 @@ export const cStringSchema = z
   .string('expected a string')
   .regex(/^[^\0]*$/, 'expected a string without NUL characters');
 
+export const variableSchema = cStringSchema.regex(/^[^=]+/, 'expected NAME=value, or NAME');
+
 /** Accepts a keyword in any letter case, as the engine does. '' selects `standard`. */
 export function inAnyCase<T extends string>(schema: z.ZodType<T>, standard = ''): z.ZodType<T> {
   return z.preprocess(

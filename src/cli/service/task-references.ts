@@ -68,8 +68,8 @@ export async function findTasks(
 }
 
 /**
- * Finds a running task by any name of {@link findTasks}. Among several, prefers one that is not
- * being stopped, then the lowest slot, then the newest.
+ * Finds a task whose program runs, by any name of {@link findTasks}. Among several, prefers one
+ * that is past `starting`, then one that is not being stopped, then the lowest slot, then the newest.
  */
 export async function findRunningTask(
   client: AgentClient,
@@ -78,12 +78,14 @@ export async function findRunningTask(
 ): Promise<Task> {
   const { serviceId, tasks: selected } = await findTasks(client, reference, action);
   const tasks = selected ?? (await tasksOf(client, serviceId));
-  const running = tasks
-    .filter(({ Status }) => Status?.State === 'running')
-    .sort((a, b) => compareNames(slotOf(a), slotOf(b)));
+  const isStarting = ({ Status }: Task) =>
+    Status?.State === 'starting' && Boolean(Status.ContainerStatus?.PID);
+  const bySlot = tasks.toSorted((a, b) => compareNames(slotOf(a), slotOf(b)));
+  const running = bySlot.filter(({ Status }) => Status?.State === 'running');
+  const starting = bySlot.filter(isStarting);
   const isWanted = ({ DesiredState }: Task) =>
     DesiredState === 'running' || DesiredState === 'complete';
-  const task = running.find(isWanted) ?? running[0];
+  const task = running.find(isWanted) ?? running[0] ?? starting.find(isWanted) ?? starting[0];
   if (task !== undefined) return task;
   const { State, Err } = tasks[0]?.Status ?? {};
   const newest = State === undefined ? '' : `, the newest is ${State}${Err ? ` (${Err})` : ''}`;

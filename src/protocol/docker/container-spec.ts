@@ -10,6 +10,7 @@ import {
   integerSchema,
   labelsSchema,
   nanosecondsSchema,
+  variableSchema,
 } from '../common-spec.ts';
 import { oneOf } from '../http/engine-messages.ts';
 import { parseSignal } from './signals.ts';
@@ -172,7 +173,7 @@ export const containerSpecSchema = z.strictObject({
   Args: optionalStrings,
   Hostname: optionalString,
   /** Environment variables as `NAME=value`. A bare `NAME` unsets the image's variable. */
-  Env: z.array(cStringSchema.regex(/^[^=]+/, 'expected NAME=value, or NAME')).exactOptional(),
+  Env: z.array(variableSchema).exactOptional(),
   Dir: optionalString,
   User: optionalString,
   Groups: optionalStrings,

@@ -1,6 +1,6 @@
 import * as z from 'zod';
 import { component, type Infer, integer, lazy, optional, text } from '../../core/schemas.ts';
-import { cStringSchema } from '../common-spec.ts';
+import { cStringSchema, variableSchema } from '../common-spec.ts';
 import { closedObject } from '../http/closed-object.ts';
 import type { ApiRoutes } from '../route.ts';
 
@@ -12,6 +12,10 @@ const requestSchema = lazy(() =>
       .refine(([first]) => Boolean(first), 'expected a command and its arguments')
       .describe("Replaces the service's command. A container keeps its entry point."),
     Entrypoint: optional(cStringSchema, 'Replaces the entry point. An empty text selects none.'),
+    Env: optional(
+      z.array(variableSchema),
+      "Variables as `NAME=value`, which override the service's. `NAME` unsets one.",
+    ),
     Task: optional(cStringSchema, 'ID of a task of the service, whose slot or node the run takes.'),
   }).meta({ id: 'RunRequest' }),
 );

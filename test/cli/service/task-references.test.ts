@@ -51,6 +51,24 @@ test('every name of a task selects it', async (t) => {
   }
 });
 
+test('a starting task takes a command once its program runs, unless another is running', async (t) => {
+  const { lab, agent, must, socket } = await startRealManager(t);
+  const client = connect(`unix://${socket}`, {}, () => {});
+  agent.behaviour = () => [];
+  await must(`${CREATE} web --replicas 2 /bin/web`);
+  await lab.time.advance(1_000);
+  const [first, second] = (await client.tasks()).map(({ ID = '' }) => ID) as [string, string];
+  const found = async (reference: string) => (await findRunningTask(client, reference, 'use')).ID;
+  await agent.reportState(first, 'starting');
+  await t.rejects(found('web.1'), /no task is running, the newest is starting/);
+  await agent.report([
+    { taskId: first, state: 'starting', message: '', timestampMs: lab.time.epochMs(), pid: 7 },
+  ]);
+  t.equal(await found('web'), first);
+  await agent.reportState(second, 'running');
+  t.same([await found('web'), await found('web.1')], [second, first]);
+});
+
 test('`service ps`, `inspect` and `ls` name slots, and say that a job has failed', async (t) => {
   const { lab, agent, must, run } = await startRealManager(t);
   const beta = await FakeAgent.join(lab, 'beta');

@@ -207,6 +207,7 @@ test('commands run in the tasks of other nodes', {
             stderr: `inet ${task.address}/`,
           },
         );
+        t.has(await outcome(weftExec(leader, '-u', '7', service, 'id', '-u')), { stdout: '7\n' });
         const missing = await outcome(weftExec(leader, service, '--', 'no-such-program'));
         t.ok([126, 127].includes(missing.code), 'a missing program');
         t.match(missing.stdout + missing.stderr, 'no-such-program');

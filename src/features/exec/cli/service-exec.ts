@@ -3,6 +3,7 @@ import { refused } from '../../../cli/common/cli-error.ts';
 import type { Cli, WeftCommand } from '../../../cli/common/command.ts';
 import { flag, type Parsed } from '../../../cli/common/flags.ts';
 import type { StandardStreams } from '../../../cli/common/terminal.ts';
+import { nonEmpty } from '../../../cli/common/values.ts';
 import { findRunningTask } from '../../../cli/service/task-references.ts';
 import { errorText } from '../../../core/coded-error.ts';
 import { DockerExec } from '../../../io/docker/docker-exec.ts';
@@ -13,6 +14,7 @@ import type { TerminalSize, WriteOutput } from '../../../protocol/docker/exec-co
 const EXEC_FLAGS = [
   flag('-i, --interactive', 'Send standard input to the command'),
   flag('-t, --tty', 'Give the command a terminal'),
+  flag('-u, --user <user>', 'Username or UID (format: <name|uid>[:<group|gid>])', nonEmpty),
 ];
 type ExecOptions = Parsed<typeof EXEC_FLAGS>;
 
@@ -33,7 +35,7 @@ async function execInTask(
   { client, terminal }: Cli,
   reference: string,
   argv: readonly string[],
-  { interactive: hasInput = false, tty: hasTerminal = false }: ExecOptions,
+  { interactive: hasInput = false, tty: hasTerminal = false, user }: ExecOptions,
 ): Promise<void> {
   const streams = terminal.streams();
   if (hasInput && hasTerminal && !streams.stdin.isTTY) {
@@ -42,7 +44,7 @@ async function execInTask(
   terminal.requireOutput();
   const task = await findRunningTask(client(), reference, 'run a command in');
   const size = hasTerminal ? sizeOf(streams) : undefined;
-  const command = { argv, env: [], hasInput, hasTerminal, size };
+  const command = { argv, env: [], user, hasInput, hasTerminal, size };
   const exec = await DockerExec.start(client().http, task.ID ?? '', command).catch(
     (cause: unknown) => {
       // An older agent passes the request on to its engine, if it has one.

@@ -2,8 +2,9 @@ import { CommanderError } from 'commander';
 import { refused } from '../../../cli/common/cli-error.ts';
 import type { Cli, WeftCommand } from '../../../cli/common/command.ts';
 import { definedFields } from '../../../cli/common/defined-fields.ts';
-import { flag, type Parsed } from '../../../cli/common/flags.ts';
+import { flag, type Parsed, repeatable } from '../../../cli/common/flags.ts';
 import { findTasks, isTaskName } from '../../../cli/service/task-references.ts';
+import { changeEnvironment, environmentVariable } from '../../../cli/spec/environment-flags.ts';
 import { LineSplitter } from '../../../core/json-lines.ts';
 import { HttpError } from '../../../io/http/http-client.ts';
 import { MISSING_OUTPUT } from '../../../protocol/messages/missing-output.ts';
@@ -20,6 +21,11 @@ const NO_INPUT =
   'gets no input: use "weft service exec -i" to send some, or add "</dev/null" to send none';
 
 const RUN_FLAGS = [
+  repeatable(
+    '-e, --env <name=value>',
+    'Set an environment variable; a name alone takes the value from your environment',
+    environmentVariable,
+  ),
   flag('--entrypoint <program>', 'Replace the entry point of a container; "" for none', String),
 ];
 type RunOptions = Parsed<typeof RUN_FLAGS>;
@@ -49,7 +55,8 @@ async function run(cli: Cli, id: string, argv: string[], options: RunOptions): P
   const client = cli.client();
   const slot = isTaskName(id) ? await findTasks(client, id, `run ${argv[0]} with`) : undefined;
   const fields = definedFields({ Entrypoint: options.entrypoint, Task: slot?.tasks?.[0]?.ID });
-  const body = { Command: argv, ...fields };
+  const Env = changeEnvironment([], { add: options.env, isProcess: false }, terminal.env);
+  const body = { Command: argv, ...fields, ...(Env.length > 0 && { Env }) };
   const lost = new AbortController();
   const request = { id: slot?.serviceId ?? id, body, signal: lost.signal };
   const chunks = await client.stream('POST /weft/services/:id/run', request);

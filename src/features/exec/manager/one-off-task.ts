@@ -73,6 +73,7 @@ function taskSpecOf(
     ContainerSpec: {
       ...container,
       ...commandOf(spec, request),
+      ...(request.Env && { Env: environmentOf(spec, request.Env) }),
       Labels: Object.fromEntries(labels.filter(([name]) => SETTING_LABELS.includes(name))),
       Healthcheck: { Test: ['NONE'] },
       TTY: false,
@@ -96,4 +97,12 @@ function commandOf(
   if (Entrypoint) return { Command: [Entrypoint], Args: Command };
   const keepsEntrypoint = Entrypoint === undefined && runtimeOf(Labels) === 'docker';
   return keepsEntrypoint ? { Args: Command } : { Command, Args: [] };
+}
+
+/** A bare name stays for a container, where it unsets the image's variable. */
+function environmentOf({ Labels, TaskTemplate }: ServiceSpec, added: readonly string[]): string[] {
+  const all = [...(TaskTemplate.ContainerSpec.Env ?? []), ...added];
+  const byName = new Map(all.map((variable) => [variable.split('=', 1)[0], variable]));
+  const isContainer = runtimeOf(Labels) === 'docker';
+  return [...byName.values()].filter((variable) => isContainer || variable.includes('='));
 }

@@ -100,6 +100,20 @@ test('a run has the settings of its service, but nothing that draws traffic', as
   }
 });
 
+test("a run's variables override the service's, and a broken template rejects it", async (t) => {
+  const task = { ContainerSpec: { Command: ['api'], Env: ['A=1', 'B=2', 'C=3'] } };
+  const { lab, agent } = await setUp(t, serviceSpec('api', 1, { task }));
+  const { id } = await startRun(lab, {
+    Command: ['env'],
+    Env: ['A={{.Service.Name}}', 'B', 'D=4'],
+  });
+  t.same(agent.running.find((one) => one.id === id)?.env, ['A=api', 'C=3', 'D=4']);
+  const { messages } = await startRun(lab, { Command: ['env'], Env: ['A={{'] });
+  t.match(messages.at(-1), { Error: /expanding env/ });
+  const refusal = await lab.post('/weft/services/api/run', { Command: ['env'], Env: ['=1'] });
+  t.match(refusal, { status: 400, body: { message: /Env\[0\]: expected NAME=value/ } });
+});
+
 for (const mode of ['Replicated', 'Global', 'ReplicatedJob', 'GlobalJob']) {
   test(`a run of a ${mode} service outlasts an update, and is never restarted`, async (t) => {
     const task = { Placement: { MaxReplicas: 1 } };
