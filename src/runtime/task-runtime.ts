@@ -73,6 +73,8 @@ export interface LogRecord {
   readonly line: string;
   /** True if no newline follows, as after a piece of an overlong line, or after the last output. */
   readonly partial: boolean;
+  /** Log driver's attributes, as URL-escaped `name=value` with commas. */
+  readonly attributes?: string;
 }
 
 /** Options for reading a task's log, like `--follow` and `--tail` of `docker logs`. */

@@ -75,12 +75,19 @@ export async function showLogs(
       ? {}
       : { since: Math.floor(toEpochMs(options.since, cli.terminal.epochMs()) / 1_000) }),
   });
-  for await (const frame of readFrames(chunks)) {
-    const text = await format(frameText(frame));
-    // Like `docker logs`, pass a program's colors and cursor movements through unescaped.
-    if (frame.type < STDERR) cli.terminal.writeRaw(text);
-    else cli.terminal.writeRawError(text);
-    await cli.terminal.drained();
+  // Like `docker logs`, pass a program's colors and cursor movements through unescaped.
+  const stdout = new LineWriter(format, (text) => cli.terminal.writeRaw(text));
+  const stderr = new LineWriter(format, (text) => cli.terminal.writeRawError(text));
+  try {
+    for await (const frame of readFrames(chunks)) {
+      const text = frameText(frame);
+      const line = parseLogLine(text, options.timestamps === true);
+      await (frame.type < STDERR ? stdout : stderr).write(text, line);
+      await cli.terminal.drained();
+    }
+  } finally {
+    stdout.endLine();
+    stderr.endLine();
   }
   if (options.follow !== true) return;
   await interruptible(cli.terminal, (interrupt) => requireEnded(cli, sources, interrupt));
@@ -136,8 +143,37 @@ async function openLogs(
   }
 }
 
+type LineFormat = (text: string, line: LogLine) => Promise<string>;
+
+/** Writer of one output stream. It joins the pieces of a long line, but never two tasks' output. */
+class LineWriter {
+  readonly #format: LineFormat;
+  readonly #write: (text: string) => void;
+  /** ID of the task whose line has no newline yet. */
+  #openTaskId: string | undefined;
+
+  constructor(format: LineFormat, write: (text: string) => void) {
+    this.#format = format;
+    this.#write = write;
+  }
+
+  async write(text: string, line: LogLine | undefined): Promise<void> {
+    if (line !== undefined && line.taskId === this.#openTaskId) this.#write(line.message);
+    else {
+      this.endLine();
+      this.#write(line === undefined ? text : await this.#format(text, line));
+    }
+    this.#openTaskId = text.endsWith('\n') ? undefined : (line?.taskId ?? '');
+  }
+
+  endLine(): void {
+    if (this.#openTaskId !== undefined) this.#write('\n');
+    this.#openTaskId = undefined;
+  }
+}
+
 /** Returns a function that prefixes a line with `name.slot.id@node    | `, as Docker does. */
-function lineFormatter(client: AgentClient, names: Names, options: LogsOptions) {
+function lineFormatter(client: AgentClient, names: Names, options: LogsOptions): LineFormat {
   /** Prefixes by task ID. The cache is BOUNDED by the tasks that appear in the log. */
   const prefixes = new Map<string, string>();
   const prefixOf = async ({ taskId, nodeId }: LogLine): Promise<string> => {
@@ -147,10 +183,7 @@ function lineFormatter(client: AgentClient, names: Names, options: LogsOptions) 
     const name = task && taskName(task, names) + (options.taskIds ? `.${id}` : '');
     return escapeControls(`${name ?? id}@${names.node(nodeId || (task?.NodeID ?? ''))}`);
   };
-  return async (received: string): Promise<string> => {
-    const text = received.endsWith('\n') ? received : `${received}\n`;
-    const line = parseLogLine(text, options.timestamps === true);
-    if (line === undefined) return text;
+  return async (text: string, line: LogLine): Promise<string> => {
     const timestamp = line.timestamp === '' ? '' : `${line.timestamp} `;
     const { raw, details } = options;
     if (raw === true) return details === true ? text : timestamp + line.message;

@@ -337,6 +337,7 @@ export class RunClient {
       stdout: true,
       stderr: true,
       timestamps: true,
+      details: true,
       tail: tail === undefined ? 'all' : String(tail),
     };
     // With `follow`, dockerode streams the log. Buffering it could take gigabytes.

@@ -1,10 +1,12 @@
 import type { Context, Hono } from 'hono';
 import { errorText } from '../../core/coded-error.ts';
+import type { TaskSpec } from '../../protocol/docker/service-spec.ts';
 import {
   invalid,
   isLogUnavailable,
   logAbsent,
   logUnavailable,
+  malformed,
 } from '../../protocol/http/manager-error.ts';
 import { serveRoutes } from '../../protocol/http/route-server.ts';
 import { LOG_ROUTES } from '../../protocol/messages/service-messages.ts';
@@ -24,11 +26,19 @@ import { isFinished, newestFirst, wasDispatched } from '../state/task-states.ts'
 import type { ApiContext } from './api-context.ts';
 import { taskFilterOf } from './release-da68d879-jobs.ts';
 import { isFlagSet, parseCount } from './request-query.ts';
+import { hasVersion, isBefore } from './version-routing.ts';
 
 /** Maximum number of reasons in one error. Each node can fail for a different one. */
 const REASONS_MAX = 3;
 
+/** Minimum API version in which a multiplexed stream has its own content type. */
+const MULTIPLEXED_TYPE_SINCE = '1.42';
+const RAW_TYPE = 'application/vnd.docker.raw-stream';
+/** Pattern of Unix time in seconds, which Docker's client sends with a fraction. */
+const SECONDS = /^(\d{1,15})(?:\.(\d{1,9}))?$/;
+
 type Streams = Pick<LogRequest, 'stdout' | 'stderr'>;
+type Output = Streams & Pick<LogRequest, 'isTerminal' | 'hasNanoseconds'>;
 
 interface LogSources {
   readonly serviceIds?: readonly string[];
@@ -47,14 +57,22 @@ export function logRoutes(app: Hono, api: ApiContext): void {
   });
 }
 
-/** Answers Docker's request for the logs of a service or task. See {@link streamLogs}. */
+/**
+ * Answers Docker's request for the logs of a service or task. See {@link streamLogs}. A path without
+ * a version always gets frames and milliseconds, which weft's clients of every release expect.
+ */
 export async function logsResponse(
   c: Context,
   api: ApiContext,
   sources: LogSources,
+  { ContainerSpec }: TaskSpec,
 ): Promise<Response> {
-  const headers = { 'content-type': LOG_ROUTES.LogsMerged.stream };
-  return new Response(await streamLogs(c, api, sources, readStreams(c)), { headers });
+  const isVersioned = hasVersion(c.req.path);
+  const isTerminal = isVersioned && ContainerSpec.TTY === true;
+  const output = { ...readStreams(c), isTerminal, hasNanoseconds: isVersioned };
+  const isRaw = isTerminal || isBefore(c.req.path, MULTIPLEXED_TYPE_SINCE);
+  const headers = { 'content-type': isRaw ? RAW_TYPE : LOG_ROUTES.LogsMerged.stream };
+  return new Response(await streamLogs(c, api, sources, output), { headers });
 }
 
 /**
@@ -67,9 +85,9 @@ async function streamLogs(
   c: Context,
   api: ApiContext,
   { serviceIds = [], tasks: named = [] }: LogSources,
-  streams: Streams,
+  output: Output,
 ): Promise<ReadableStream<Uint8Array>> {
-  const request = readLogRequest(c, streams);
+  const request = readLogRequest(c, output);
   const isListed = taskFilterOf(c, api.state);
   const abort = new AbortController();
   // The client may disconnect before the response stream exists.
@@ -150,15 +168,24 @@ function readStreams(c: Context): Streams {
   return { stdout, stderr };
 }
 
-function readLogRequest(c: Context, streams: Streams): LogRequest {
+function readLogRequest(c: Context, output: Output): LogRequest {
   const tailText = c.req.query('tail');
   const tail = tailText === 'all' ? undefined : parseCount(tailText, 'tail');
   return {
     follow: isFlagSet(c.req.query('follow')),
     ...(tail === undefined ? {} : { tail }),
-    ...streams,
+    ...output,
     timestamps: isFlagSet(c.req.query('timestamps')),
     details: isFlagSet(c.req.query('details')),
-    sinceMs: (parseCount(c.req.query('since'), 'since') ?? 0) * 1_000,
+    sinceMs: readSinceMs(c.req.query('since') || '0'),
   };
+}
+
+function readSinceMs(text: string): number {
+  const [, seconds, fraction = ''] = SECONDS.exec(text) ?? [];
+  if (seconds !== undefined) return Number(seconds) * 1_000 + Number(`${fraction}000`.slice(0, 3));
+  throw malformed(
+    `invalid since ${JSON.stringify(text)}: expected seconds since the Unix epoch`,
+    'since',
+  );
 }

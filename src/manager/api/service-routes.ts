@@ -111,7 +111,7 @@ export function serviceRoutes(app: Hono, context: ApiContext): void {
 
   app.get('/services/:id/logs', (c) => {
     const service = findService(state, c.req.param('id'));
-    return logsResponse(c, context, { serviceIds: [service.id] });
+    return logsResponse(c, context, { serviceIds: [service.id] }, service.spec.TaskTemplate);
   });
 }
 

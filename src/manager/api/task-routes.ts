@@ -62,9 +62,10 @@ export function taskRoutes(app: Hono, context: ApiContext): void {
 
   app.get('/tasks/:id', (c) => c.json(objectOf(state, findTask(state, c.req.param('id')))));
 
-  app.get('/tasks/:id/logs', (c) =>
-    logsResponse(c, context, { tasks: [findTask(state, c.req.param('id'))] }),
-  );
+  app.get('/tasks/:id/logs', (c) => {
+    const task = findTask(state, c.req.param('id'));
+    return logsResponse(c, context, { tasks: [task] }, task.spec);
+  });
 }
 
 /** Sorts by slot, then newest first. As in moby, an unknown or ambiguous filter value throws. */

@@ -10,6 +10,9 @@ import { CAUGHT_UP, type Later, LogMerge, STALL_MS } from './log-merge.ts';
 
 /** Number of last lines by which the end of a followed log's past is recognized. */
 const LAST_LINES = 100;
+/** Size of the pieces into which the engine and the agent cut a long line. */
+const PIECE_BYTES = 16 * 1024;
+const ENCODER = new TextEncoder();
 const LATE = `is more than ${STALL_MS / 1_000} seconds late: its lines may be out of order`;
 
 export interface TaskLogOptions {
@@ -32,10 +35,14 @@ export interface LogRequest {
   readonly stdout: boolean;
   readonly stderr: boolean;
   readonly timestamps: boolean;
-  /** True to prefix each log line with the IDs of its node, service and task. */
+  /** True to prefix each log line with its attributes and the IDs of its node, service and task. */
   readonly details: boolean;
   /** Earliest Unix time of the lines to include. 0 includes all. */
   readonly sinceMs: number;
+  /** True for a terminal's format: no frames, and a carriage return before each newline. */
+  readonly isTerminal?: boolean;
+  /** True to pad timestamps to Docker's fixed width, which some clients cut off. */
+  readonly hasNanoseconds?: boolean;
 }
 
 /** Lines of a task's log. Reading throws LOG_UNAVAILABLE. */
@@ -84,7 +91,7 @@ export function multiplexLogs(
       try {
         let next = await lines.next();
         while (next.done !== true && !isWanted(next.value)) next = await lines.next();
-        if (next.done !== true) return controller.enqueue(frameOf(next.value, request));
+        if (next.done !== true) return controller.enqueue(encodeLine(next.value, request));
         controller.close();
         abort.abort();
       } catch (error) {
@@ -163,21 +170,32 @@ function noticeOf(task: TaskRecord, line: string, { clock }: Scope): TaskLine {
   return { timestampMs: clock.epochMs(), stream: 'stderr', line, task, isNotice: true };
 }
 
-function frameOf(record: TaskLine, request: LogRequest): Uint8Array {
-  const time = request.timestamps ? `${timestamp(record.timestampMs)} ` : '';
-  const details = request.details ? `${detailsOf(record.task)} ` : '';
-  const type = record.stream === 'stdout' ? STDOUT : STDERR;
-  return encodeFrame(type, `${time}${details}${record.line}\n`);
+function encodeLine(record: TaskLine, request: LogRequest): Uint8Array {
+  const zone = request.hasNanoseconds ? '000000Z' : 'Z';
+  const time = request.timestamps ? `${timestamp(record.timestampMs).replace('Z', zone)} ` : '';
+  const details = request.details ? `${detailsOf(record)} ` : '';
+  const newline = request.isTerminal ? '\r\n' : '\n';
+  // A shorter piece is a task's last output, which the next task's line must not continue.
+  const isContinued = record.partial && ENCODER.encode(record.line).length >= PIECE_BYTES;
+  const text = `${time}${details}${record.line}${isContinued ? '' : newline}`;
+  if (request.isTerminal) return ENCODER.encode(text);
+  return encodeFrame(record.stream === 'stdout' ? STDOUT : STDERR, text);
 }
 
-/** Formats Docker's log attributes, which the docker CLI shows as `service.slot.id@node`. */
-function detailsOf(task: TaskRecord): string {
-  const attributes = {
-    'com.docker.swarm.node.id': task.nodeId ?? '',
-    'com.docker.swarm.service.id': task.serviceId,
-    'com.docker.swarm.task.id': task.id,
-  };
-  return Object.entries(attributes)
-    .map(([key, value]) => `${key}=${value}`)
+/**
+ * Formats Docker's log attributes, sorted by name. The docker CLI shows the IDs as
+ * `service.slot.id@node`, so no attribute of the task replaces them.
+ */
+function detailsOf({ task, attributes }: TaskLine): string {
+  const pairs = [
+    ...(attributes?.split(',') ?? []),
+    `com.docker.swarm.node.id=${task.nodeId ?? ''}`,
+    `com.docker.swarm.service.id=${task.serviceId}`,
+    `com.docker.swarm.task.id=${task.id}`,
+  ];
+  const byName = new Map(pairs.map((pair) => [pair.split('=', 1)[0], pair]));
+  return [...byName.keys()]
+    .sort()
+    .map((name) => byName.get(name))
     .join(',');
 }

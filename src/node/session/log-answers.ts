@@ -84,8 +84,14 @@ async function* linesOf(
   onFailure: (error: unknown) => void,
 ): AsyncGenerator<LogRecord | LogRefusal, void> {
   try {
-    for await (const { timestampMs, stream, line, partial } of records) {
-      yield { timestampMs, stream, line, ...(partial && { partial }) };
+    for await (const { timestampMs, stream, line, partial, attributes } of records) {
+      yield {
+        timestampMs,
+        stream,
+        line,
+        ...(partial && { partial }),
+        ...(attributes && { attributes }),
+      };
     }
   } catch (error) {
     onFailure(error);

@@ -46,7 +46,9 @@ export const LOG_ROUTES = {
       tasks: text.optional().describe('Full IDs of tasks, with commas. Unknown ones are ignored.'),
       follow: text.optional().describe('`1` to stream new lines until the tasks have ended.'),
       timestamps: text.optional().describe('`1` to start each line with its time.'),
-      details: text.optional().describe('`1` to add the IDs of the node, service and task.'),
+      details: text
+        .optional()
+        .describe('`1` to add the attributes, and the IDs of the node, service and task.'),
       since: text.optional().describe('Time of the oldest line, in seconds since the Unix epoch.'),
       tail: text.optional().describe("Number of lines from the end of each task's log, or `all`."),
     })),

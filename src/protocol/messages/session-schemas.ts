@@ -347,6 +347,8 @@ export const logRecordSchema = lazyObject(() => ({
   line: z.string(),
   /** True if the line has no newline. Older agents omit this. */
   partial: z.boolean().optional(),
+  /** Log driver's attributes, as URL-escaped `name=value` with commas. Older agents omit them. */
+  attributes: z.string().optional(),
 }));
 
 export const logRefusalSchema = lazyObject(() => ({

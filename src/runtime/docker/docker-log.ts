@@ -5,12 +5,14 @@ import { LogReplay } from './log-replay.ts';
 
 /** Maximum length of a terminal's line. Docker splits lines at 16 KiB, but some log drivers do not. */
 const LINE_BYTES_MAX = 1_048_576;
+/** Start of an entry: its time in RFC 3339, and its attributes, which may be empty. */
+const HEAD = /^(\S+) (\S*) /;
 
 /**
  * Parses a container's log stream into timestamped lines.
  *
- * @param bytes - Log stream from the Docker Engine, with timestamps. The stream consists of frames
- *   unless the container has a TTY (Docker API, `ContainerAttach`: stream format).
+ * @param bytes - Log stream from the Docker Engine, with timestamps and details. It consists of
+ *   frames unless the container has a TTY (Docker API, `ContainerAttach`: stream format).
  * @param mayReplay - True if the engine can send entries twice, which are then dropped.
  * @throws {Error} if the framing is invalid, or if the engine sends an error frame
  */
@@ -53,22 +55,27 @@ async function* frames(bytes: AsyncIterable<Uint8Array>): AsyncGenerator<Piece> 
   }
 }
 
+/** Without frames, only their common head separates the pieces of a long line. */
 async function* lines(bytes: AsyncIterable<Uint8Array>): AsyncGenerator<Piece> {
-  for await (const line of byteLines(bytes, LINE_BYTES_MAX))
-    yield { stream: 'stdout', text: line.toString() };
+  for await (const line of byteLines(bytes, LINE_BYTES_MAX)) {
+    const text = line.toString();
+    const head = HEAD.exec(text)?.[0];
+    if (head === undefined) continue;
+    for (const piece of text.split(head).slice(1)) yield { stream: 'stdout', text: head + piece };
+  }
 }
 
 /**
- * Parses a Docker log entry of the form `<RFC 3339 time> <text>`. Text without a line ending
+ * Parses a Docker log entry after its {@link HEAD}. Text without a line ending
  * continues in the next entry.
  *
  * @param end - Line ending to strip. A TTY adds a carriage return.
  */
 function recordOf(stream: LogRecord['stream'], text: string, end: string): LogRecord | undefined {
-  const space = text.indexOf(' ');
-  const timestampMs = Date.parse(text.slice(0, space));
-  if (space < 0 || Number.isNaN(timestampMs)) return undefined;
+  const [head = '', time = '', attributes] = HEAD.exec(text) ?? [];
+  const timestampMs = Date.parse(time);
+  if (Number.isNaN(timestampMs)) return undefined;
   const partial = !text.endsWith('\n');
-  const line = text.slice(space + 1, text.endsWith(end) ? -end.length : partial ? undefined : -1);
-  return { timestampMs, stream, line, partial };
+  const line = text.slice(head.length, text.endsWith(end) ? -end.length : partial ? undefined : -1);
+  return { timestampMs, stream, line, partial, ...(attributes && { attributes }) };
 }

@@ -81,6 +81,23 @@ test('`service logs` shows other attributes with --details, and accepts a Unix t
   t.equal(agent.requests.at(-1)?.query?.since, '1700000000');
 });
 
+test("`service logs` joins the pieces of a long line, but not two tasks' output", async (t) => {
+  const pieces = [
+    frame(1, `${CONTEXT} lo`),
+    frame(2, `${CONTEXT} between\n`),
+    frame(1, `${CONTEXT} ng\n`),
+    frame(1, `${CONTEXT} unfinished`),
+    frame(1, `${CONTEXT.replace(TASK, 'reaped')} last`),
+  ];
+  const agent = await startFakeAgent(t, {
+    ...ROUTES,
+    [`GET /services/${ID}/logs`]: logging(Buffer.concat(pieces)),
+  });
+  const logs = async (flag: string) => (await weft(agent, ['service', 'logs', flag, 'web'])).stdout;
+  t.equal(await logs('--raw'), lines('long', 'unfinished', 'last'));
+  t.match(await logs('--no-task-ids'), /^web\.2@host1 {4}\| long\n/);
+});
+
 test('`service logs` keeps a program’s colors but escapes control characters in names', async (t) => {
   const agent = await startFakeAgent(t, {
     ...ROUTES,

@@ -75,14 +75,23 @@ test("a stack's logs, task names, job runs and events", {
     );
     t.equal(stderr, '');
 
-    const query = { services: 'shop_db,shop_backup', follow: 1, timestamps: 1 };
-    const frames = new FrameSplitter();
-    let followed = '';
-    for await (const chunk of await manager.api.stream('GET', '/weft/logs', { query })) {
-      for (const frame of frames.take(chunk)) followed += frameText(frame);
-      if (followed.length >= stdout.length) break;
-    }
-    t.ok(followed === stdout, 'a follower gets the same past, while tasks still run');
+    const read = async (follow: number, lengthMax = Number.POSITIVE_INFINITY) => {
+      const query = { services: 'shop_db,shop_backup', follow, timestamps: 1 };
+      const frames = new FrameSplitter();
+      let text = '';
+      for await (const chunk of await manager.api.stream('GET', '/weft/logs', { query })) {
+        for (const frame of frames.take(chunk)) text += frameText(frame);
+        if (text.length >= lengthMax) break;
+      }
+      return text;
+    };
+    // Unlike the command, the API repeats the time before each piece of a long line.
+    const past = await read(0);
+    t.ok(past.length > stdout.length);
+    t.ok(
+      (await read(1, past.length)) === past,
+      'a follower gets the same past, while tasks still run',
+    );
   });
 
   await t.test(

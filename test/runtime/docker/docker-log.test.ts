@@ -35,11 +35,11 @@ async function read(
 
 test('the Docker log reader parses stdout and stderr frames, and marks the pieces of a long line as partial', async (t) => {
   const bytes = Buffer.concat([
-    frame(1, `${TIME} hello\n`),
-    frame(2, `${TIME} oops\r\n`),
-    frame(1, `${TIME} first piece`),
-    frame(1, `${TIME} , second\n`),
-    frame(1, `${TIME} \n`),
+    frame(1, `${TIME}  hello\n`),
+    frame(2, `${TIME}  oops\r\n`),
+    frame(1, `${TIME}  first piece`),
+    frame(1, `${TIME}  , second\n`),
+    frame(1, `${TIME}  \n`),
   ]);
   const at = { timestampMs: TIME_MS, partial: false };
   t.same(await read(bytes), [
@@ -53,14 +53,14 @@ test('the Docker log reader parses stdout and stderr frames, and marks the piece
 
 test('the Docker log reader parses the log of a TTY container as unframed stdout', async (t) => {
   const at = { timestampMs: TIME_MS, partial: false, stream: 'stdout' };
-  t.same(await read(Buffer.from(`${TIME} a\r\n${TIME} b`), true), [
+  t.same(await read(Buffer.from(`${TIME}  a\r\n${TIME}  b`), true), [
     { ...at, line: 'a' },
     { ...at, line: 'b', partial: true },
   ]);
 });
 
 test('the Docker log reader throws on an error frame or invalid framing, and skips a line without a timestamp', async (t) => {
-  const bytes = Buffer.concat([frame(1, `${TIME} a\n`), frame(3, 'disk is broken\n')]);
+  const bytes = Buffer.concat([frame(1, `${TIME}  a\n`), frame(3, 'disk is broken\n')]);
   await t.rejects(read(bytes), { message: 'disk is broken' });
   await t.rejects(read(Buffer.from('no frames at all, but some text')), /expected stream 0 to 3/);
   t.same(await read(frame(1, 'no time\n')), [], 'a record without a time is skipped');
@@ -75,8 +75,8 @@ test('the Docker log reader yields the same records for any chunking of the stre
       const bytes = Buffer.concat(
         written.map(({ kind }, index) =>
           tty
-            ? Buffer.from(`${TIME} ${texts[index]}\r\n`)
-            : frame(kind, `${TIME} ${texts[index]}\n`),
+            ? Buffer.from(`${TIME}  ${texts[index]}\r\n`)
+            : frame(kind, `${TIME}  ${texts[index]}\n`),
         ),
       );
       const records = await read(bytes, tty, cuts);
@@ -93,7 +93,7 @@ test('the Docker log reader yields the same records for any chunking of the stre
 
 /** Returns a log entry `nanoseconds` after a whole second. */
 function entry(nanoseconds: number, text: string, kind = 1): Buffer {
-  return frame(kind, `2026-01-02T03:04:05.${String(nanoseconds).padStart(9, '0')}Z ${text}`);
+  return frame(kind, `2026-01-02T03:04:05.${String(nanoseconds).padStart(9, '0')}Z  ${text}`);
 }
 
 test('the Docker log reader drops the replay of a rotated file, wherever it begins and ends', async (t) => {
@@ -123,4 +123,15 @@ test('the Docker log reader takes no step of the clock and no shared timestamp f
   const stamps = [50, 60, 10, 20, 50, 60];
   const lines = [...stamps.map((stamp) => entry(stamp, 'same\n')), entry(60, 'other\n')];
   t.equal((await read(Buffer.concat(lines), false, [], true)).length, lines.length);
+});
+
+test("the Docker log reader takes the attributes, and the heads within a terminal's long line", async (t) => {
+  const head = `${TIME} ZONE=a+b,tag=x `;
+  const at = { timestampMs: TIME_MS, stream: 'stdout', attributes: 'ZONE=a+b,tag=x' };
+  const expected = [
+    { ...at, line: 'a=b c', partial: true },
+    { ...at, line: ' d', partial: false },
+  ];
+  t.same(await read(Buffer.concat([frame(1, `${head}a=b c`), frame(1, `${head} d\n`)])), expected);
+  t.same(await read(Buffer.from(`${head}a=b c${head} d\r\n`), true), expected);
 });

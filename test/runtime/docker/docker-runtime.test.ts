@@ -406,7 +406,7 @@ test('logs() returns the container log, or the error of the engine', async (t) =
   const { docker, tasks } = await fresh(t);
   const task = dockerTask({ tty: true });
   await started(tasks, task);
-  docker.logBytes = Buffer.from('2026-01-02T03:04:05Z hello\r\n');
+  docker.logBytes = Buffer.from('2026-01-02T03:04:05Z  hello\r\n');
   const hello = { stream: 'stdout', line: 'hello', partial: false };
   t.match(await logRecords(tasks, task.id, { follow: true, tail: 3 }), [hello]);
   t.same(await logRecords(tasks, 'nobody'), []);
@@ -423,7 +423,7 @@ test('following the log of a container that has not started yet waits for the co
   const { docker, tasks } = await fresh(t);
   const task = dockerTask({ tty: true });
   await tasks.prepare(task, NEVER_ABORTED);
-  docker.logBytes = Buffer.from('2026-01-02T03:04:05Z hello\r\n');
+  docker.logBytes = Buffer.from('2026-01-02T03:04:05Z  hello\r\n');
   const read = logRecords(tasks, task.id, { follow: true });
   await tasks.start(task);
   t.match(await read, [{ line: 'hello' }]);

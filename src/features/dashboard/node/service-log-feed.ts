@@ -26,7 +26,7 @@ export async function* followTaskLog(
   const local = node?.taskLogs(taskId, { follow: true, tail: TAIL_LINES, signal });
   if (local !== undefined) return yield* local;
   if (manager === undefined) throw new Error('this node does not have the log');
-  const query = `follow=1&stdout=1&stderr=1&timestamps=1&tail=${TAIL_LINES}`;
+  const query = `follow=1&stdout=1&stderr=1&timestamps=1&details=1&tail=${TAIL_LINES}`;
   const url = `http://localhost/tasks/${encodeURIComponent(taskId)}/logs?${query}`;
   const response = await manager.api(new Request(url, { signal }));
   if (!response.ok || response.body === null) {
