@@ -221,11 +221,11 @@ export function networkObject(
 ): Network {
   const Containers: Record<string, NetworkContainer> = {};
   const peers = new Map<string, NetworkPeer>();
-  for (const { id, name, nodeId, addresses } of endpointsOn(state, network)) {
+  for (const { id, containerId = id, name, nodeId, addresses } of endpointsOn(state, network)) {
     const [IPv4Address, IPv6Address = ''] = withPrefixes(network, addresses);
     const node = state.find('nodes', nodeId);
     if (node !== undefined) peers.set(node.id, { Name: node.id, IP: node.advertiseAddress });
-    Containers[id] = {
+    Containers[containerId] = {
       Name: name,
       EndpointID: id,
       MacAddress: formatMac(macOfIpv4(parseIpv4(addresses.address))),
@@ -262,6 +262,7 @@ export function driverOptions({ spec, vni }: NetworkRecord): DriverOptions {
 /** Endpoint on a network: a task, or a container that weft did not start. */
 interface NetworkEndpoint {
   readonly id: string;
+  readonly containerId?: string | undefined;
   readonly name: string;
   readonly nodeId: string;
   readonly addresses: NetworkAddress;
@@ -272,7 +273,7 @@ function* endpointsOn(view: StateView, network: NetworkRecord): Iterable<Network
     const addresses = task.attachments.find(({ networkId }) => networkId === network.id);
     const { id, nodeId, holdsAddresses } = task;
     if (!holdsAddresses || nodeId === undefined || addresses === undefined) continue;
-    yield { id, name: taskName(task), nodeId, addresses };
+    yield { id, containerId: task.status.containerId, name: taskName(task), nodeId, addresses };
   }
   for (const lease of view.all('leases')) {
     const { id, nodeId, networkId, container } = lease;

@@ -1,5 +1,5 @@
 import type { Hono } from 'hono';
-import type { Task, TaskNetwork, TaskState, TaskStatus } from '../../protocol/docker/docker-api.ts';
+import type { Task, TaskNetwork, TaskStatus } from '../../protocol/docker/docker-api.ts';
 import { engineTaskSpec, withoutZeros } from '../../protocol/docker/engine-spec.ts';
 import type { PortConfig } from '../../protocol/docker/service-spec.ts';
 import { timestamp } from '../../protocol/http/docker-json.ts';
@@ -19,7 +19,7 @@ import { isOutdated } from '../orchestration/slots.ts';
 import type { ClusterState } from '../state/cluster-state.ts';
 import { findNode, findService, findTask, taskName } from '../state/lookup.ts';
 import type { NetworkRecord, TaskRecord } from '../state/records.ts';
-import { newestFirst } from '../state/task-states.ts';
+import { newestFirst, stateOrder } from '../state/task-states.ts';
 import type { ApiContext } from './api-context.ts';
 import { driverOptions, listsIpv6, objectHeader, withPrefixes } from './docker-objects.ts';
 import { JsonCache } from './json-cache.ts';
@@ -41,8 +41,6 @@ const FILTERS = [
 ];
 /** Values of Docker's `runtime` filter that match every weft task. */
 const CONTAINER_RUNTIMES = ['container', ''];
-/** States of a task on which no node has reported yet. Such a task has no `ContainerStatus`. */
-const UNREPORTED_STATES: readonly TaskState[] = ['new', 'pending', 'assigned'];
 
 export function taskRoutes(app: Hono, context: ApiContext): void {
   const { state } = context;
@@ -169,7 +167,8 @@ function taskStatus(task: TaskRecord): TaskStatus {
     Message: message,
     ...(err === undefined ? {} : { Err: err }),
     ...(task.status.lacksEngine && { LacksEngine: true }),
-    ...(UNREPORTED_STATES.includes(state)
+    // Clients wait for this field before they use the container (swarmkit `agent/exec`, `Do`).
+    ...(stateOrder(state) < stateOrder('starting')
       ? {}
       : { ContainerStatus: { ContainerID, PID: pid ?? 0, ExitCode: exitCode ?? 0 } }),
     PortStatus: ports.length === 0 ? {} : { Ports: ports.map(hostPortConfig) },
