@@ -317,11 +317,13 @@ test('services run as containers on Docker engines', {
   );
 
   await t.test('service run starts a container beside the replicas, without traffic', async (t) => {
-    const script = `echo $COLOR; cat /run/secrets/password >&2; httpd -p 80 -h /scratch
+    const script = `echo $SHADE $COLOR; cat /run/secrets/password >&2; httpd -p 80 -h /scratch
       for i in $(seq 40); do wget -qO- http://web/; done | grep -c ^web-
       printf %040000d 0; exit 7`;
-    const result = await manager.weft('service', 'run', 'web', 'sh', '-c', script).catch((e) => e);
-    t.has(result, { stdout: `blue\n40\n${'0'.repeat(40_000)}`, code: 7 });
+    const result = await manager
+      .weft('service', 'run', '-e', 'SHADE=dark', 'web', 'sh', '-c', script)
+      .catch((e) => e);
+    t.has(result, { stdout: `dark blue\n40\n${'0'.repeat(40_000)}`, code: 7 });
     t.match(result.stderr, /^weft: The task gets no input.*\nhunter2$/);
     t.match(await manager.refused('service', 'run', 'web', 'printf', '\\377'), 'by U+FFFD');
     t.match(await manager.refused('service', 'run', 'web', '/absent'), /\/absent/);
@@ -436,6 +438,44 @@ test('services run as containers on Docker engines', {
     const states = await all.docker('service', 'ps', '--format', '{{.CurrentState}}', 'backup');
     t.same(states.match(/^\w+/gm)?.sort(), [...each('Complete'), ...each('Failed')]);
     await all.docker('service', 'rm', 'backup');
+  });
+
+  await t.test("Docker's client shows a task's log and ports as on Swarm", async (t) => {
+    const common = ['--env', 'ZONE=a b', '--log-driver', 'json-file', '--log-opt', 'env=ZONE'];
+    const on = (host: string) => [...common, '--init', '--constraint', `node.hostname==${host}`];
+    const command = ['sh', '-c', 'printf "%040000d\\n" 0; exec serve'];
+    const port = ['--publish', 'mode=host,published=9103,target=80', '--network', 'backend'];
+    await all.create('near', [...on('host1'), ...port], command);
+    await all.create('far', [...on('host2'), '--tty'], command);
+    for (const name of ['near', 'far']) {
+      await runningTasks(cluster, name, 1, SLOW_MS);
+      const logs = (...flags: string[]) => all.docker('service', 'logs', '--raw', ...flags, name);
+      const read = async () => (await logs('--since', '2020-01-01T00:00:00Z')) || undefined;
+      await eventually(
+        `${name} has logged`,
+        async () => ((await read())?.length ?? 0) >= 40_000 || undefined,
+      );
+      t.ok((await read()) === '0'.repeat(40_000), `${name}: one line, without frames`);
+      t.match(await logs('--details'), /^ZONE=a\+b,com\.docker\.swarm\.node\.id=/);
+    }
+    const list = (isTask: boolean, format: string) =>
+      all.docker(
+        'ps',
+        '--no-trunc',
+        '-f',
+        'name=near',
+        '-f',
+        `is-task=${isTask}`,
+        '--format',
+        format,
+      );
+    t.equal(await list(false, '{{.ID}}'), '');
+    t.equal(await list(true, '{{.Ports}}'), '0.0.0.0:9103->80/tcp');
+    const id = await list(true, '{{.ID}}');
+    t.equal(await all.docker('port', id), '80/tcp -> 0.0.0.0:9103');
+    const name = `{{(index .Containers "${id}").Name}}`;
+    t.match(await all.docker('network', 'inspect', '--format', name, 'backend'), /^near\.1\./);
+    await all.docker('service', 'rm', 'near', 'far');
   });
 
   await t.test('a rolling update causes no failed request', async (t) => {

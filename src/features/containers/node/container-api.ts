@@ -1,6 +1,6 @@
 // Container calls of the Docker API, translated between the cluster's view and the engine's. The
-// engine knows each overlay as a local network with an ID of its own. The engine validates the
-// requests, so whatever has an unexpected form passes unchanged.
+// engine knows each overlay as a local network with an ID of its own, and a task as a plain container.
+// The engine validates the requests, so whatever has an unexpected form passes unchanged.
 
 import { errorText } from '../../../core/coded-error.ts';
 import { parseExactJson } from '../../../core/int64.ts';
@@ -9,16 +9,18 @@ import { refusalOf } from '../../../io/docker/docker-proxy.ts';
 import { type Engine, EngineError } from '../../../io/docker/engine.ts';
 import type { FetchHandler } from '../../../io/http/http-server.ts';
 import { withoutVersion } from '../../../manager/api/version-routing.ts';
+import type { TaskStatusReport } from '../../../protocol/session-protocol.ts';
 import { TASK_LABEL } from '../../../runtime/docker/swarm-tasks.ts';
+import { type Fields, fieldsOf, isFields } from './engine-fields.ts';
 import { isNamed, type LocalOverlay, type LocalOverlays, statusOf } from './local-overlays.ts';
+import { showHostPorts, takeTaskFilter } from './task-containers.ts';
 import type { ToolSocket } from './tool-socket.ts';
-
-type Fields = Record<string, unknown>;
 
 /** Parts of a running node that the translation needs. */
 export interface Translator {
   readonly overlays: Pick<LocalOverlays, 'list' | 'attach' | 'joined'>;
   readonly toolSocket: Pick<ToolSocket, 'sourceFor'>;
+  readonly statuses: () => readonly TaskStatusReport[];
 }
 
 const READ = /^GET \/containers(?:\/[^/]+)?\/json$/;
@@ -52,8 +54,15 @@ export function withContainers(
       if (method === 'GET') {
         const overlays = (await node?.overlays.list()) ?? [];
         translateFilter(url, overlays);
-        const target = url.pathname + url.search;
-        return await present(await engine.fetch({ method, target, signal }), overlays);
+        const select = takeTaskFilter(url);
+        const response = await engine.fetch({ method, target: url.pathname + url.search, signal });
+        if (!response.ok) return response;
+        const found = parseExactJson(await response.text());
+        const body = Array.isArray(found) ? select(found.map(fieldsOf)) : fieldsOf(found);
+        const statuses = new Map(node?.statuses().map((status) => [status.taskId, status]));
+        for (const container of [body].flat()) present(container, overlays, statuses);
+        const kept = [...response.headers].filter(([name]) => name !== 'content-length');
+        return new Response(`${JSON.stringify(body)}\n`, { headers: kept });
       }
       const text = await request.text();
       const body = node === undefined ? text : await translateRequest(url, text, node);
@@ -135,34 +144,24 @@ function translateFilter(url: URL, overlays: readonly LocalOverlay[]): void {
   }
 }
 
-/** Gives the networks of a container, or of a list of containers, the cluster's names and IDs. */
-async function present(response: Response, overlays: readonly LocalOverlay[]): Promise<Response> {
-  if (!response.ok || overlays.length === 0) return response;
-  const body = parseExactJson(await response.text());
-  for (const container of [body].flat().map(fieldsOf)) {
-    const isTask = TASK_LABEL in fieldsOf(container.Labels ?? fieldsOf(container.Config).Labels);
-    const networks = fieldsOf(fieldsOf(container.NetworkSettings).Networks);
-    const host = fieldsOf(container.HostConfig);
-    for (const { engine, cluster, isAlias } of overlays) {
-      if (!Object.hasOwn(networks, engine.name) || (isAlias && !isTask)) continue;
-      const endpoint = fieldsOf(networks[engine.name]);
-      if (endpoint.NetworkID === engine.id) endpoint.NetworkID = cluster.id;
-      if (Object.hasOwn(networks, cluster.name)) continue;
-      delete networks[engine.name];
-      networks[cluster.name] = endpoint;
-      if (host.NetworkMode === engine.name) host.NetworkMode = cluster.name;
-    }
+/** Gives a container's networks the cluster's names and IDs, and a task's container its ports. */
+function present(
+  container: Fields,
+  overlays: readonly LocalOverlay[],
+  statuses: ReadonlyMap<unknown, TaskStatusReport>,
+): void {
+  const taskId = fieldsOf(container.Labels ?? fieldsOf(container.Config).Labels)[TASK_LABEL];
+  const networks = fieldsOf(fieldsOf(container.NetworkSettings).Networks);
+  const host = fieldsOf(container.HostConfig);
+  for (const { engine, cluster, isAlias } of overlays) {
+    if (!Object.hasOwn(networks, engine.name) || (isAlias && taskId === undefined)) continue;
+    const endpoint = fieldsOf(networks[engine.name]);
+    if (endpoint.NetworkID === engine.id) endpoint.NetworkID = cluster.id;
+    if (Object.hasOwn(networks, cluster.name)) continue;
+    delete networks[engine.name];
+    networks[cluster.name] = endpoint;
+    if (host.NetworkMode === engine.name) host.NetworkMode = cluster.name;
   }
-  const headers = new Headers(response.headers);
-  headers.delete('content-length');
-  return new Response(`${JSON.stringify(body)}\n`, { headers });
-}
-
-function isFields(value: unknown): value is Fields {
-  return typeof value === 'object' && value !== null && !Array.isArray(value);
-}
-
-/** Returns `value` itself if it is a JSON object, and otherwise an empty one. */
-function fieldsOf(value: unknown): Fields {
-  return isFields(value) ? value : {};
+  const status = statuses.get(taskId);
+  if (status !== undefined) showHostPorts(container, status);
 }

@@ -67,7 +67,9 @@ export class DockerIntegration {
 
   /** Undefined until {@link loadSaved}. */
   get translator(): Translator | undefined {
-    return this.#networks && { overlays: this.#networks.overlays, toolSocket: this.#toolSocket };
+    if (this.#networks === undefined) return undefined;
+    const statuses = () => this.#node.tasks.executor.statuses();
+    return { overlays: this.#networks.overlays, toolSocket: this.#toolSocket, statuses };
   }
 
   /** Containers that join services by label. Undefined until {@link loadSaved}. */

@@ -16,6 +16,7 @@ async function forwarded(body: string): Promise<string | undefined> {
         attach: async (reference) => (reference === 'shop' ? 'shop.tasks' : undefined),
       },
       toolSocket: { sourceFor: (source) => (source === '/engine' ? '/tool' : source) },
+      statuses: () => [],
     }),
   );
   await api(new Request('http://x/v1.44/containers/create', { method: 'POST', body }));
@@ -63,4 +64,30 @@ test('without an engine, an inspection finds nothing and a list is refused', asy
   const list = await api(new Request('http://x/containers/json?all=1'));
   const message = 'GET /containers/json is for the Docker engine, and there is none';
   t.same([list.status, await list.json()], [501, { message }]);
+});
+
+test('the filter is-task selects tasks, and its limit counts the matches', async (t) => {
+  const Labels = { 'com.docker.swarm.task.id': 't' };
+  const all = [{ Id: 'task', Labels }, { Id: 'new', Labels: null }, { Id: 'old' }];
+  let asked = '';
+  const fetch = async ({ target }: EngineRequest) => {
+    asked = decodeURIComponent(target.slice(target.indexOf('?') + 1));
+    return Response.json(all);
+  };
+  const api = withContainers(
+    () => Response.error(),
+    { fetch, hasSent: () => false },
+    async () => undefined,
+  );
+  for (const [query, ids, forwarded] of [
+    ['filters={"is-task":["true"],"name":["a"]}', 'task', 'filters={"name":["a"]}'],
+    ['filters={"is-task":{"false":true}}', 'new old', 'filters={}'],
+    ['filters={"is-task":["false"]}&limit=1', 'new', 'filters={}&all=1'],
+    ['filters={"is-task":["x"]}', 'task new old', 'filters={"is-task":["x"]}'],
+  ]) {
+    const found = (await (
+      await api(new Request(`http://x/containers/json?${query}`))
+    ).json()) as typeof all;
+    t.same([found.map(({ Id }) => Id).join(' '), asked], [ids, forwarded]);
+  }
 });
