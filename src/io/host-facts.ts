@@ -45,6 +45,8 @@ const LINK_LOCAL_PREFIX = '169.254.';
 /** Interface that cannot be the underlay, because it is weft's own. A killed agent may leave it. */
 const OWN_DEVICE = 'weft0';
 const LOOPBACK_DEVICE = 'lo';
+/** Names of all interfaces that weft creates. */
+const OWN_DEVICES = /^(?:weft.*|wt[\da-f]{12})$/;
 /** Names that the Docker Engine gives its bridges, which other hosts cannot reach. */
 const DOCKER_BRIDGE = /^(?:docker0|docker_gwbridge|br-[\da-f]{12})$/;
 /**
@@ -89,6 +91,16 @@ export async function findUnderlay(
     );
   }
   return await underlayOf(tables, chosen, addressOf(chosen) ?? '');
+}
+
+/** Lists the addresses that other hosts may reach: none of the loopback, of Docker or of weft. */
+export async function outwardAddresses(
+  tables: KernelTables,
+): Promise<readonly Pick<Underlay, 'device' | 'address'>[]> {
+  return (await tables.interfaces())
+    .filter(({ name, isUp }) => isUp && name !== LOOPBACK_DEVICE)
+    .filter(({ name }) => !DOCKER_BRIDGE.test(name) && !OWN_DEVICES.test(name))
+    .flatMap(({ name, addresses }) => addresses.map(({ address }) => ({ device: name, address })));
 }
 
 /** Finds the interface that has `address`. */

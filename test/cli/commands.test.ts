@@ -142,6 +142,24 @@ test('`init` sends only the given flags to the agent and prints the join command
   });
 });
 
+test('`init` and `join` name a local address that the agent has chosen', async (t) => {
+  const node = { role: 'worker', advertiseAddress: '203.0.113.1', localAddress: '192.168.0.2' };
+  const routes = { ...ROUTES, 'POST /swarm/join': OK, 'GET /weft/status': { node } };
+  const agent = await startFakeAgent(t, routes);
+  const note =
+    'This host does not have the address 203.0.113.1. The node expects a router to translate it to the local address 192.168.0.2.\n';
+  for (const command of [['init'], ['join', '--token', 'T', '192.0.2.1']]) {
+    for (const [listen, stderr] of [
+      [[], note],
+      [['--listen-addr', '0.0.0.0:2377'], note],
+      [['--listen-addr', 'eth0'], ''],
+    ] as const) {
+      const result = await weft(agent, [...command, '--advertise-addr', '203.0.113.1', ...listen]);
+      t.same([result.code, result.stderr], [0, stderr]);
+    }
+  }
+});
+
 test('`update` and `init` send --host-reach as a cluster label', async (t) => {
   const spec = { Name: 'default', Labels: { stage: 'live' }, TaskDefaults: {} };
   const swarm = { ...SWARM, Version: { Index: 7 }, Spec: spec };

@@ -45,6 +45,41 @@ test("the agent's listen address applies if the request has none, or Docker's wi
   t.match(await choose(OUTER, '0.0.0.0:2377', {}, LOCAL), { underlay, listenAddress: '0.0.0.0' });
 });
 
+test("a command without a local address takes the host's only one", async (t) => {
+  const others = {
+    lo: ['127.0.0.1', '192.0.2.1'],
+    docker0: ['172.17.0.1'],
+    docker_gwbridge: ['172.18.0.1'],
+    'br-0123456789ab': ['172.19.0.1'],
+    weft0: ['10.0.0.2'],
+    wt0123456789ab: ['10.0.1.2'],
+    eth2: ['169.254.0.2'],
+  };
+  const defaults = { listenAddress: { host: '0.0.0.0', port: 2377 } };
+  const chooseOn = (eth0: string[], AdvertiseAddr: string, ListenAddr = '') =>
+    chooseAddresses(tablesOf({ ...others, eth0 }), { AdvertiseAddr, ListenAddr }, defaults);
+  for (const listen of ['', '0.0.0.0', '0.0.0.0:2377']) {
+    t.strictSame(await chooseOn([LOCAL, 'fd00::2'], OUTER, listen), {
+      underlay: { device: 'eth0', address: LOCAL, outerAddress: OUTER, mtuBytes: 1400 },
+      wanted: 'eth0',
+      listenAddress: '0.0.0.0:2377',
+    });
+  }
+  t.match(await chooseOn([LOCAL, 'fe80::2', 'fd00::2'], '2001:db8::1', '[::]:2400'), {
+    underlay: { address: 'fd00::2' },
+    listenAddress: '[::]:2400',
+  });
+  await t.rejects(chooseOn([LOCAL, '192.168.0.3'], OUTER), {
+    message: /name the local address, one of 192\.168\.0\.2, 192\.168\.0\.3, with --listen-addr/,
+  });
+  await t.rejects(chooseOn(['fd00::2'], OUTER), { message: /name the local address with/ });
+  await t.rejects(
+    chooseAddresses(tablesOf({ eth0: [LOCAL] }), {}, { ...defaults, advertiseAddress: OUTER }),
+    { message: /name the local address with/ },
+    'the address of a setting may be one that the host gets later',
+  );
+});
+
 test('a host that has the advertised address is not behind NAT', async (t) => {
   t.strictSame(await choose('198.51.100.1', 'eth0'), {
     underlay: { device: 'eth1', address: '198.51.100.1', mtuBytes: 1400 },

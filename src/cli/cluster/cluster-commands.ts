@@ -23,6 +23,7 @@ import {
   withSettings,
 } from './cluster-settings.ts';
 import { waitForEncryption, warnOfPlaintext } from './encryption-reports.ts';
+import { reportAssumedNat } from './nat-report.ts';
 import { unlockAdvice } from './unlock-commands.ts';
 
 export const ADVERTISE_ADDR = flag(
@@ -33,7 +34,7 @@ export const ADVERTISE_ADDR = flag(
 
 export const LISTEN_ADDR = flag(
   '--listen-addr <host:port>',
-  "Address or interface on which this node listens as a manager; behind NAT, its local address. The port is optional (default: the agent's --listen-addr)",
+  "Address or interface on which this node listens as a manager; behind NAT, its local address if it has several. The port is optional (default: the agent's --listen-addr)",
   (text) => (parseListenAddress(text) === undefined ? hostAndPort(text) : text),
 );
 
@@ -150,6 +151,7 @@ async function joinCluster(cli: Cli, address: string, options: JoinOptions): Pro
   // Read this node's role from the agent's status, because a worker does not serve Docker's /info.
   const { node, cluster } = await client.call('GET /weft/status');
   cli.terminal.write(`This node joined a cluster as a ${node?.role ?? 'worker'}.\n`);
+  await reportAssumedNat(cli, options);
   warnOfPlaintext(cli.terminal, cluster);
 }
 

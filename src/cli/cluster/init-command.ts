@@ -24,6 +24,7 @@ import {
   withSettings,
 } from './cluster-settings.ts';
 import { reportEncryption } from './encryption-reports.ts';
+import { reportAssumedNat } from './nat-report.ts';
 import { STATE_FLAGS, stateRequest } from './state-flags.ts';
 import { unlockAdvice } from './unlock-commands.ts';
 
@@ -105,6 +106,7 @@ async function initCluster(cli: Cli, command: Command, options: InitOptions): Pr
       'Warning: no task waits for the volumes of a node that joined after the backup; join such nodes again before you deploy\n',
     );
   }
+  await reportAssumedNat(cli, options);
   await reportEncryption(cli, request.Spec?.Labels?.[ENCRYPTION_OPTION.label]);
 }
 

@@ -46,6 +46,7 @@ export async function chooseAddresses(
     advertise: advertised(AdvertiseAddr, defaults, port),
     // Docker's CLI always sends a wildcard, which must not hide the agent's local address.
     listen: specificHost(host) ?? specificHost(usual.host),
+    takesOnlyAddress: Boolean(AdvertiseAddr),
   };
   const command = 'JoinToken' in request ? 'weft join …' : 'weft init';
   const choice = await chooseUnderlay(tables, flags, command).catch(refuse);

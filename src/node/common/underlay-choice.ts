@@ -1,7 +1,12 @@
 import { errorText, operationFailed } from '../../core/coded-error.ts';
 import { ipCidrContains, isSameFamily, isUnspecified, parseIpCidr } from '../../core/net/cidr.ts';
 import { formatIp, isIpAddress, isLoopback, parseIp } from '../../core/net/ip.ts';
-import { findUnderlay, hostAddresses, type Underlay } from '../../io/host-facts.ts';
+import {
+  findUnderlay,
+  hostAddresses,
+  outwardAddresses,
+  type Underlay,
+} from '../../io/host-facts.ts';
 import type { KernelTables } from '../../io/routing/kernel-tables.ts';
 
 /** Multicast, broadcast and link-local addresses, which no router translates. */
@@ -18,6 +23,11 @@ export interface AddressFlags {
   readonly advertise: string | undefined;
   /** Undefined for a wildcard. See {@link specificHost}. */
   readonly listen: string | undefined;
+  /**
+   * True if the host's only address stands in for `listen`. That suits a command, but no setting,
+   * whose address may be one that the booting host does not have yet.
+   */
+  readonly takesOnlyAddress?: boolean;
 }
 
 export interface UnderlayChoice {
@@ -40,7 +50,7 @@ export function specificHost(host: string): string | undefined {
  */
 export async function chooseUnderlay(
   tables: KernelTables,
-  { advertise, listen }: AddressFlags,
+  { advertise, listen, takesOnlyAddress = false }: AddressFlags,
   command: string,
 ): Promise<UnderlayChoice> {
   try {
@@ -51,12 +61,17 @@ export async function chooseUnderlay(
     const outer = formatIp(parseIp(advertise));
     // An address that the host has, but that is no underlay, belongs to an overlay.
     if (!isRoutable(outer) || (await hostAddresses(tables)).has(outer)) throw cause;
-    if (listen !== undefined) {
-      return { underlay: await findTranslated(tables, outer, listen), wanted: listen };
+    const locals = (await outwardAddresses(tables)).filter(({ address }) => fits(address, outer));
+    const only = takesOnlyAddress && locals.length === 1 ? locals[0]?.device : undefined;
+    const wanted = listen ?? only;
+    if (wanted !== undefined) {
+      return { underlay: await findTranslated(tables, outer, wanted), wanted };
     }
     const usual = await findUnderlay(tables, undefined).catch(() => undefined);
+    const choices = locals.map(({ address }) => address).join(', ');
+    const which = locals.length > 1 ? `, one of ${choices},` : '';
     throw operationFailed(
-      `${errorText(cause)}. If a router translates that address to this host, name the local address with --listen-addr: ${command} --advertise-addr ${outer} --listen-addr ${usual?.device ?? 'LOCAL-ADDRESS'}`,
+      `${errorText(cause)}. If a router translates that address to this host, name the local address${which} with --listen-addr: ${command} --advertise-addr ${outer} --listen-addr ${usual?.device ?? 'LOCAL-ADDRESS'}`,
       { cause },
     );
   }
@@ -69,14 +84,17 @@ async function findTranslated(
   listen: string,
 ): Promise<Underlay> {
   const refusal = `Cannot advertise ${outer} with --listen-addr ${listen}`;
-  const isUsable = (address: string): boolean =>
-    isRoutable(address) && isSameFamily(parseIp(address), parseIp(outer));
   const link = (await tables.interfaces()).find(({ name }) => name === listen);
-  const preferred = link?.addresses.find(({ address }) => isUsable(address))?.address;
+  const preferred = link?.addresses.find(({ address }) => fits(address, outer))?.address;
   const underlay = await findUnderlay(tables, preferred ?? listen, refusal);
-  if (isUsable(underlay.address)) return { ...underlay, outerAddress: outer };
+  if (fits(underlay.address, outer)) return { ...underlay, outerAddress: outer };
   const family = outer.includes(':') ? 'IPv6' : 'IPv4';
   throw operationFailed(`${refusal}: expected an ${family} address that a router can reach`);
+}
+
+/** Checks whether a router can translate `outer` to `local`. */
+function fits(local: string, outer: string): boolean {
+  return isRoutable(local) && isSameFamily(parseIp(local), parseIp(outer));
 }
 
 function isRoutable(text: string): boolean {

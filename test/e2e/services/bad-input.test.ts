@@ -169,10 +169,10 @@ test('invalid user input is refused with a clear message', {
         ['no cluster', spare, ['service', 'ls'], /not a swarm manager/],
         ['nothing to leave', spare, ['leave'], /not part of a swarm/],
         [
-          'an advertised address of another host',
+          'an advertised address that no router translates',
           spare,
-          ['init', '--advertise-addr', '192.0.2.9'],
-          /192\.0\.2\.9/,
+          ['init', '--advertise-addr', '224.0.0.9'],
+          /224\.0\.0\.9/,
         ],
       ];
     for (const [what, agent, args, says] of cases) {

@@ -101,8 +101,9 @@ async function checkJoins(t: Test, { cluster, first, second, token }: Setup): Pr
   const { manager, lab } = cluster;
   const join = ['join', '--token', token, manager.host.address];
   const outer = ['--advertise-addr', first.host.address];
-  t.match(await first.refused(...join, ...outer), `${outer.join(' ')} --listen-addr eth0`);
-  await first.weft(...join, ...addressFlags(first.host));
+  const { stdout, stderr } = await first.weft(...join, ...outer);
+  t.equal(stdout, 'This node joined a cluster as a worker.\n');
+  t.match(stderr, `translate it to the local address ${first.host.localAddress}.\n`);
   t.match(
     await second.refused(...join, ...outer, '--listen-addr', 'eth0'),
     /node first already advertises/,
