@@ -96,7 +96,7 @@ const SLOW_FILES = [
   'simulation/*',
   'store/{state-key,store-backup,store-copy,store-etcd,store-sqlite}',
   'store/etcd/{etcd-client,etcd-failures,etcd-member,late-failure,leadership,member-process}',
-  'store/etcd/peer-tunnels',
+  'store/etcd/{etcd-program,peer-tunnels}',
   'support/seed',
   'support/churn/name-watch',
 ];

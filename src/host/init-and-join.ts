@@ -30,7 +30,9 @@ import { malformed } from '../protocol/http/manager-error.ts';
 import { MANAGER_PORT } from '../protocol/manager-port.ts';
 import { PEER_ROUTES } from '../protocol/peer-routes.ts';
 import type { JoinResponse } from '../protocol/session-protocol.ts';
+import { programForNewMember } from '../store/etcd/etcd-program.ts';
 import { addressesAt, flagsOf } from './advertised-address.ts';
+import { ownEtcdVersions } from './etcd-versions.ts';
 import { type HostJoinRequest, type HostOptions, newJoinRequest } from './host-options.ts';
 import { clusterInitOptions, specOf, specOfNewCluster, stateSettings } from './init-options.ts';
 import type { JoinedHost, MemberFacts } from './joined-host.ts';
@@ -142,7 +144,8 @@ export class InitAndJoin {
       await testWayBack(client, { ...host, hostname, availability }, this.#deps.log);
     }
     const { key, ...joining } = await this.#joinRequest(addresses);
-    return { key, joined: await client.join({ ...joining, availability, token }) };
+    const etcdVersions = await ownEtcdVersions();
+    return { key, joined: await client.join({ ...joining, availability, token, etcdVersions }) };
   }
 
   /** Runs `init` or `join` exclusively. Deletes new keys if the host ends up outside a cluster. */
@@ -201,14 +204,18 @@ export class InitAndJoin {
   /**
    * Throws a `LocalApiError` if this host is in a cluster, or has a cluster state on disk. If a
    * backup is to replace a damaged state, the host first leaves the damaged cluster.
+   *
+   * @throws {MemberError} if managed etcd lacks a fit program; the host is then unchanged
    */
-  async #prepareInit({ Restore: restore }: InitRequest): Promise<void> {
-    if (restore !== undefined && this.#member?.manager?.isDamaged === true) {
+  async #prepareInit({ Restore: restore, State }: InitRequest): Promise<void> {
+    const replacesDamaged = restore !== undefined && this.#member?.manager?.isDamaged === true;
+    if (!replacesDamaged) this.#requireNoCluster();
+    if (stateSettings(State).kind === 'members') await programForNewMember();
+    if (replacesDamaged) {
       const { readBackup } = await import('../store/backup.ts');
       await readBackup(restore.Path, restore.Secret);
       await this.#deps.forget(true);
     }
-    this.#requireNoCluster();
     await (await this.#deps.orphan()).requireNone(restore !== undefined);
   }
 

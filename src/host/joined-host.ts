@@ -19,6 +19,7 @@ import { openSystemIo } from '../node/system-io.ts';
 import { PEER_ROUTES } from '../protocol/peer-routes.ts';
 import type { ReportedManagerState } from '../protocol/reported-states.ts';
 import type { AssignmentSet } from '../protocol/session-protocol.ts';
+import { serveEtcdVersions } from './etcd-versions.ts';
 import { describeHost, type HostOptions } from './host-options.ts';
 import type { ManagerServerOptions } from './manager/leader-or-follower.ts';
 import type { ManagerServer } from './manager/manager-server.ts';
@@ -319,6 +320,7 @@ export class JoinedHost {
       },
       FEATURES,
     );
+    serveEtcdVersions(this.#running.node.queries);
     this.recovery.resume();
   }
 

@@ -23,6 +23,7 @@ import { isRefusal, type ManagerRequests } from '../node/session/manager-request
 import { MANAGER_PORT } from '../protocol/manager-port.ts';
 import type { Invitation } from '../protocol/messages/invitation.ts';
 import { PEER_ROUTES } from '../protocol/peer-routes.ts';
+import { askEtcdVersions } from './etcd-versions.ts';
 import { type HostOptions, hostFacts } from './host-options.ts';
 import type { HostRecovery, ManagerServerOptions } from './manager/leader-or-follower.ts';
 import type { ManagerPeer } from './manager/manager-files.ts';
@@ -88,6 +89,10 @@ export function managerOptions(
     ejectionOf: (serviceId, taskId) =>
       member()?.node?.features.hook('ejectionOf')?.(serviceId, taskId),
     portHolders: async (ports) => await (member()?.node?.portHolders(ports) ?? portHolders(ports)),
+    etcdVersionsOf: async (nodeId) => {
+      const queries = member()?.node?.queries;
+      return queries && (await askEtcdVersions(queries, nodeId));
+    },
   };
 }
 

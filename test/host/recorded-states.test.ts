@@ -182,6 +182,7 @@ async function openState(t: Test, folder: string, unlockKey?: string): Promise<S
     onLost: unused,
     invitation: unused,
     assignedManagers: unused,
+    etcdVersionsOf: unused,
     addressOf: () => undefined,
     roundTripOf: () => 0,
   };

@@ -1,4 +1,6 @@
 import { type Test, test } from 'tap';
+import type { ManagerCandidate } from '../../src/manager/objects/managers.ts';
+import { preconditionFailed } from '../../src/protocol/http/manager-error.ts';
 import { PEER_HEADER } from '../../src/protocol/peer-routes.ts';
 import { FakeAgent, joinRequest } from '../support/manager/manager-agent.ts';
 import { type Answer, ManagerLab, serviceSpec } from '../support/manager/manager-lab.ts';
@@ -212,4 +214,43 @@ test('a leader that is elected again ends its previous leadership term, so that 
   const before = pings();
   await lab.time.advance(10_000);
   t.equal(pings() - before, 2);
+});
+
+test('a host with an unfit etcd becomes no manager, and the cluster stays unchanged', async (t) => {
+  const asked: ManagerCandidate[] = [];
+  const requireFitEtcd = async (candidate: ManagerCandidate): Promise<void> => {
+    asked.push(candidate);
+    throw preconditionFailed('unfit');
+  };
+  const lab = await ManagerLab.start({ isStateShared: true, deps: { requireFitEtcd } });
+  t.teardown(() => lab.stop());
+  const alpha = await FakeAgent.join(lab, 'alpha', 'manager');
+  const beta = await FakeAgent.join(lab, 'beta', 'worker');
+  t.match(await setRole(lab, alpha, 'manager'), { status: 200 });
+  t.same(asked, [], 'the first manager, a worker and an unchanged role need no check');
+  t.match(await setRole(lab, beta, 'manager'), { body: { message: /unfit/ } });
+  const token = lab.manager.joinTokens().manager;
+  t.match(await joinRequest(lab, { token, etcdVersions: ['3.3.25'] }), {
+    body: { message: /unfit/ },
+  });
+  t.match(asked, [{ nodeId: beta.id, hostname: 'beta' }, { etcdVersions: ['3.3.25'] }]);
+  const roles = [...lab.manager.state.all('nodes')].map(({ role }) => role);
+  t.same(roles.sort(), ['manager', 'worker']);
+});
+
+test('only a change of the spec during the check of etcd outdates a promotion', async (t) => {
+  let meanwhile = async (): Promise<unknown> => undefined;
+  const requireFitEtcd = async (): Promise<void> => void (await meanwhile());
+  const lab = await ManagerLab.start({ isStateShared: true, deps: { requireFitEtcd } });
+  t.teardown(() => lab.stop());
+  await FakeAgent.join(lab, 'alpha', 'manager');
+  const beta = await FakeAgent.join(lab, 'beta', 'worker');
+  meanwhile = async () => {
+    const { Spec, Version } = (await lab.get(`/nodes/${beta.id}`)).body;
+    const path = `/nodes/${beta.id}/update?version=${Version.Index}`;
+    await lab.post(path, { ...Spec, Labels: { rack: '1' } });
+  };
+  t.match(await setRole(lab, beta, 'manager'), { body: { message: /out of sequence/ } });
+  meanwhile = () => beta.renew();
+  t.match(await setRole(lab, beta, 'manager'), { status: 200 });
 });

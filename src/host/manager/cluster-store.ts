@@ -1,12 +1,15 @@
 import { farthestMs } from '../../core/distance.ts';
 import { StoreError } from '../../core/store-error.ts';
 import { SYSTEM_CLOCK } from '../../io/system.ts';
+import type { ManagerCandidate } from '../../manager/objects/managers.ts';
 import type { NodeRecord } from '../../manager/state/records.ts';
 import { ETCD_PREFIX } from '../../protocol/messages/host-messages.ts';
 import type { Invitation, StateSettings } from '../../protocol/messages/invitation.ts';
 import { type Backup, type BackupSource, restoreBackup, writeBackup } from '../../store/backup.ts';
 import { checkEmpty, checkFinished, copyStore } from '../../store/copy.ts';
+import { programForNewMember } from '../../store/etcd/etcd-program.ts';
 import type { MemberStart } from '../../store/etcd/member-flags.ts';
+import { parseVersion } from '../../store/etcd/member-version.ts';
 import { RotatingBackups } from '../../store/rotating-backups.ts';
 import type { ManagedEtcdOptions } from './managed-etcd.ts';
 import { ManagedEtcd } from './managed-etcd.ts';
@@ -166,20 +169,31 @@ export class ClusterStore {
     this.#stateKey = await this.#files.stateKey.unlock(unlockKey);
   }
 
+  /** See {@link ManagedEtcd.requireFit}. Other stores need no etcd on a manager. */
+  async requireFitEtcd(candidate: ManagerCandidate): Promise<void> {
+    const { kind } = await this.#files.settings();
+    if (kind === 'members') await this.#members?.requireFit(candidate);
+  }
+
   /** Admits a node as a manager, and returns its invitation. */
   async invite(nodeId: string, managers: readonly NodeRecord[]): Promise<Invitation> {
     const settings = await this.#files.settings();
     const members = await this.#members?.invite(nodeId, managers);
+    const cluster = await this.#members?.clusterVersion();
     return {
       settings,
       stateKey: Buffer.from(await this.#openKey()).toString('base64'),
       managers: this.#members?.peers ?? [],
       ...(members === undefined ? {} : { members }),
+      ...(cluster === undefined ? {} : { etcdVersion: `3.${cluster.minor}.0` }),
     };
   }
 
   /** Erases this host's state, and joins the store that {@link invite} has described. */
-  async accept({ settings, stateKey, members, managers }: Invitation): Promise<void> {
+  async accept({ settings, stateKey, members, managers, etcdVersion }: Invitation): Promise<void> {
+    const cluster = parseVersion(etcdVersion ?? '');
+    // The old state stays if no program could replace it.
+    if (members !== undefined) await programForNewMember(cluster);
     await this.erase();
     const key = new Uint8Array(Buffer.from(stateKey, 'base64'));
     this.#stateKey = await this.#files.stateKey.create({ key });
@@ -187,7 +201,7 @@ export class ClusterStore {
     if (members === undefined) return;
     const own = await this.#openMembers();
     await own.setPeers(managers);
-    await own.start({ kind: 'join', members });
+    await own.start({ kind: 'join', members, cluster });
   }
 
   /** Undefined unless this host has a member of managed etcd. */

@@ -12,7 +12,7 @@ import type { PortHolders } from '../../manager/api/api-context.ts';
 import type { HostFacts } from '../../manager/api/system-objects.ts';
 import { Manager } from '../../manager/manager.ts';
 import type { ManagerPart } from '../../manager/manager-part.ts';
-import { managerAddress, managersOf } from '../../manager/objects/managers.ts';
+import { managerAddress, managersOf, type RequireFitEtcd } from '../../manager/objects/managers.ts';
 import type { TaskLogs } from '../../manager/session/log-stream.ts';
 import type { LeaderGossip } from '../../manager/session/reach-watch.ts';
 import type { Invite } from '../../manager/session/session-api.ts';
@@ -73,6 +73,8 @@ export interface ManagerServerOptions {
   readonly addressHolders?: () => readonly AddressHolder[];
   /** Returns the names of the processes that listen on given ports of this host. */
   readonly portHolders: PortHolders;
+  /** Asks a node for the versions of its etcd programs. Returns undefined without an answer. */
+  readonly etcdVersionsOf: (nodeId: string) => Promise<readonly string[] | undefined>;
 }
 
 export interface LeaderOrFollowerEvents {
@@ -83,6 +85,7 @@ export interface LeaderOrFollowerEvents {
   /** Called when the watch on the store has failed for good. The store must be reopened. */
   readonly lost: (error: unknown) => void;
   readonly invite: Invite;
+  readonly requireFitEtcd: RequireFitEtcd;
 }
 
 export interface LeaderOrFollowerOptions extends ManagerServerOptions {
@@ -131,6 +134,7 @@ export class LeaderOrFollower {
         },
         onStateLost: events.lost,
         invite: events.invite,
+        requireFitEtcd: events.requireFitEtcd,
       },
       {
         version: packageVersion(),

@@ -7,6 +7,7 @@ import { StoreError } from '../../core/store-error.ts';
 import { connectUpgraded } from '../../io/http/upgrade.ts';
 import type { Caller } from '../../io/pki/tls-options.ts';
 import { tlsClientOptions } from '../../io/pki/tls-options.ts';
+import type { ManagerCandidate } from '../../manager/objects/managers.ts';
 import type { NodeRecord } from '../../manager/state/records.ts';
 import { preconditionFailed } from '../../protocol/http/manager-error.ts';
 import { MANAGER_PORT } from '../../protocol/manager-port.ts';
@@ -15,6 +16,11 @@ import type { EtcdClient } from '../../store/etcd/etcd-client.ts';
 import type { EtcdMember } from '../../store/etcd/etcd-member.ts';
 import type { MemberStart } from '../../store/etcd/member-flags.ts';
 import type { MemberList } from '../../store/etcd/member-list.ts';
+import {
+  type EtcdVersion,
+  parseVersion,
+  refuseNewMember,
+} from '../../store/etcd/member-version.ts';
 import type { PeerTunnels } from '../../store/etcd/peer-tunnels.ts';
 import { type ManagerFiles, type ManagerPeer, ManagerPeers } from './manager-files.ts';
 
@@ -39,6 +45,7 @@ export interface ManagedEtcdOptions {
   readonly roundTripOf: RoundTripOf;
   /** Returns the managers that this node's assignments name. */
   readonly assignedManagers: () => readonly ManagerPeer[];
+  readonly etcdVersionsOf: (nodeId: string) => Promise<readonly string[] | undefined>;
   /** Called when this host's etcd member was removed or has lost its data. */
   readonly onLost: (error: unknown) => void;
 }
@@ -133,6 +140,27 @@ export class ManagedEtcd {
 
   get peers(): readonly ManagerPeer[] {
     return this.#peers.all;
+  }
+
+  /** Returns the version of etcd's cluster, or undefined if this host's member does not tell it. */
+  async clusterVersion(): Promise<EtcdVersion | undefined> {
+    return await (await this.#member)?.clusterVersion();
+  }
+
+  /**
+   * Checks the etcd of a future manager. One that tells no versions passes, and checks them itself.
+   *
+   * @throws {ManagerError} PRECONDITION if none of its programs may run a member
+   */
+  async requireFit(candidate: ManagerCandidate): Promise<void> {
+    const versions =
+      'nodeId' in candidate
+        ? await this.#options.etcdVersionsOf(candidate.nodeId)
+        : candidate.etcdVersions;
+    if (versions === undefined) return;
+    const reason = refuseNewMember(versions.map(parseVersion), await this.clusterVersion());
+    if (reason === undefined) return;
+    throw preconditionFailed(`Cannot make ${candidate.hostname} a manager: ${reason}`);
   }
 
   /**

@@ -14,7 +14,11 @@ import type { ManagerSnapshot } from '../../manager/cluster-health.ts';
 import type { LeaderTerm, Manager } from '../../manager/manager.ts';
 import { unknownInterfaces } from '../../manager/objects/access-limits.ts';
 import { type InitClusterOptions, initCluster } from '../../manager/objects/init-cluster.ts';
-import { managerAddress, managersOf } from '../../manager/objects/managers.ts';
+import {
+  type ManagerCandidate,
+  managerAddress,
+  managersOf,
+} from '../../manager/objects/managers.ts';
 import { type AbsentNode, absentNodes, isPresent } from '../../manager/objects/node-absence.ts';
 import { isShuttingDown } from '../../manager/objects/node-shutdown.ts';
 import { cloneWarnings } from '../../manager/objects/node-warnings.ts';
@@ -33,6 +37,7 @@ import type {
   JoinResponse,
 } from '../../protocol/session-protocol.ts';
 import { type Backup, readBackup } from '../../store/backup.ts';
+import { programForNewMember } from '../../store/etcd/etcd-program.ts';
 import { ClusterStore } from './cluster-store.ts';
 import { LeaderOrFollower, type ManagerServerOptions } from './leader-or-follower.ts';
 import { damageAdvice, ManagerFiles, type ManagerPeer } from './manager-files.ts';
@@ -106,6 +111,7 @@ export class ManagerServer {
         addressOf,
         roundTripOf,
         assignedManagers: options.assignedManagers,
+        etcdVersionsOf: options.etcdVersionsOf,
         invitation: () => invitation(this.#starter.retirement),
         onLost: (error) => void this.#starter.restart(error),
       },
@@ -319,6 +325,7 @@ export class ManagerServer {
     if (this.managers > 1) {
       throw preconditionFailed('Cannot migrate the state of a cluster with several managers');
     }
+    if (settings.kind === 'members') await programForNewMember();
     await this.#starter.pause(() => this.#clusterStore.move(settings));
   }
 
@@ -516,6 +523,7 @@ export class ManagerServer {
       lost: (error: unknown) => void this.#starter.restart(error),
       invite: (nodeId: string) =>
         this.#clusterStore.invite(nodeId, managersOf(this.#starter.required().manager.state)),
+      requireFitEtcd: (candidate: ManagerCandidate) => this.#clusterStore.requireFitEtcd(candidate),
     };
     return await LeaderOrFollower.start(options, state, events).catch((error: unknown) => {
       const isEmpty = error instanceof ManagerError && error.detail.code === 'UNAVAILABLE';

@@ -3,6 +3,7 @@ import type { AddressHolder } from '../../protocol/address-holders.ts';
 import type { PortName } from '../../protocol/docker/service-spec.ts';
 import type { EjectionLookup } from '../../protocol/messages/ejection.ts';
 import type { EventLog } from '../events/event-stream.ts';
+import type { RequireFitEtcd } from '../objects/managers.ts';
 import type { LogRelay } from '../session/log-relay.ts';
 import type { TaskLogs } from '../session/log-stream.ts';
 import type { StateView } from '../state/cluster-state.ts';
@@ -17,6 +18,8 @@ export type PortHolders = (ports: readonly PortName[]) => Promise<ReadonlyMap<Po
 /** Facilities of the manager's host. A check that needs an absent one is skipped. */
 export interface HostFacilities {
   readonly portHolders?: PortHolders;
+  /** Refuses a new manager whose etcd cannot run a member of the cluster's store. */
+  readonly requireFitEtcd?: RequireFitEtcd;
   /** Returns this host's routes, which a new subnet must not overlap. */
   readonly hostRoutes?: () => Promise<readonly HostRoute[]>;
   /** Reads the logs of this host's tasks. If absent, the leader fetches them over the session. */

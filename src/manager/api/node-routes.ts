@@ -1,5 +1,6 @@
 import type { Hono } from 'hono';
 import * as z from 'zod';
+import { isSameJson } from '../../core/json-values.ts';
 import { labelsSchema } from '../../protocol/common-spec.ts';
 import { malformed } from '../../protocol/http/manager-error.ts';
 import {
@@ -78,13 +79,36 @@ export function nodeRoutes(app: Hono, context: ApiContext): void {
     const role = oneOf(ROLES, spec.Role, 'Role');
     const availability = oneOf(AVAILABILITIES, spec.Availability, 'Availability');
     const change = { name: spec.Name, availability, labels, role, isShared: local.isStateShared() };
+    const checked =
+      role === 'manager'
+        ? await checkPromotion(context, find(state, c.req.param('id')))
+        : undefined;
     await writer.write((draft) => {
       const node = find(draft, c.req.param('id'));
-      checkVersion(c.req.query('version'), state.revisionOf(recordKey('nodes', node.id)));
+      const current = state.revisionOf(recordKey('nodes', node.id));
+      // The node's own reports during the check do not outdate the request.
+      const first = checked && hasSameSpec(checked.node, node) ? checked.revision : current;
+      checkVersion(c.req.query('version'), current, first);
       updateNode(draft, node, change, clock.epochMs(), context.rules);
     });
     return c.body(null, 200);
   });
+}
+
+/** Checks a worker's etcd, and returns its record from before. Returns undefined for a manager. */
+async function checkPromotion(
+  { state, requireFitEtcd }: ApiContext,
+  node: NodeRecord,
+): Promise<{ readonly node: NodeRecord; readonly revision: number } | undefined> {
+  if (node.role === 'manager') return undefined;
+  const revision = state.revisionOf(recordKey('nodes', node.id));
+  await requireFitEtcd?.({ nodeId: node.id, hostname: node.description.hostname });
+  return { node, revision };
+}
+
+function hasSameSpec(a: NodeRecord, b: NodeRecord): boolean {
+  const fields = ['id', 'name', 'labels', 'role', 'availability'] as const;
+  return fields.every((field) => isSameJson(a[field], b[field]));
 }
 
 /** Finds `value`, ignoring case (moby `daemon/cluster/convert/node.go`), or throws MALFORMED. */

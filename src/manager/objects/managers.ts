@@ -5,6 +5,15 @@ import { subsetOf } from '../state/record-indexes.ts';
 import type { NodeRecord } from '../state/records.ts';
 import { absenceOf } from './node-absence.ts';
 
+/** Host that is to become a manager: a node, or a joining host with the versions that it has sent. */
+export type ManagerCandidate = { readonly hostname: string } & (
+  | { readonly nodeId: string }
+  | { readonly etcdVersions: readonly string[] | undefined }
+);
+
+/** Throws PRECONDITION if a candidate's etcd is known to be unfit for the cluster's store. */
+export type RequireFitEtcd = (candidate: ManagerCandidate) => Promise<void>;
+
 const MANAGERS = subsetOf('nodes', ({ role, hasLeft }) => role === 'manager' && hasLeft !== true);
 
 /** Returns the `host:port` at which a node listens when it is a manager. */

@@ -9,7 +9,7 @@ import type {
   JoinRequest,
   JoinResponse,
 } from '../../protocol/session-protocol.ts';
-import { managersOf } from '../objects/managers.ts';
+import { managersOf, type RequireFitEtcd } from '../objects/managers.ts';
 import { requireAbleToEnforce, requireAbleToLead } from '../objects/node-features.ts';
 import { admitNode, requireSharedState } from '../objects/nodes.ts';
 import { standingOf } from '../objects/removals.ts';
@@ -28,12 +28,16 @@ export interface Joiner {
   readonly peer: Peer;
 }
 
+export interface AdmissionContext extends ManagerContext {
+  readonly requireFitEtcd?: RequireFitEtcd;
+}
+
 export class Admission {
-  readonly #context: ManagerContext;
+  readonly #context: AdmissionContext;
   readonly #isStateShared: () => boolean;
 
   /** @param isStateShared - Checks whether a second manager could reach the cluster store. */
-  constructor(context: ManagerContext, isStateShared: () => boolean) {
+  constructor(context: AdmissionContext, isStateShared: () => boolean) {
     this.#context = context;
     this.#isStateShared = isStateShared;
   }
@@ -172,7 +176,9 @@ export class Admission {
     // The first manager is this host, which creates or restores the cluster.
     if (role === 'manager' && managersOf(state).length > 0) {
       requireSharedState(this.#isStateShared());
-      requireAbleToLead(state, request.description, rules);
+      const { description, etcdVersions } = request;
+      requireAbleToLead(state, description, rules);
+      await this.#context.requireFitEtcd?.({ hostname: description.hostname, etcdVersions });
     }
     requireAbleToEnforce(state, request.description, rules);
     const cluster = clusterOf(state);

@@ -16,7 +16,7 @@ import { heartbeatMsOf } from '../state/cluster.ts';
 import { CLUSTER_KEY } from '../state/record-keys.ts';
 import type { NodeRecord } from '../state/records.ts';
 import { WriteBatcher } from '../state/write-batcher.ts';
-import { Admission, type Joiner } from './admission.ts';
+import { Admission, type AdmissionContext, type Joiner } from './admission.ts';
 import { AssignmentBuilder } from './assignments.ts';
 import { CloneGuard } from './clone-guard.ts';
 import { LeaseRequests } from './lease-requests.ts';
@@ -33,7 +33,9 @@ const BROADCAST_PAUSE_MS_MAX = 1_000;
 /** Maximum jitter of the heartbeat interval, so that nodes do not report in lockstep. */
 const HEARTBEAT_EPSILON_MS = 500;
 
-interface DispatcherContext extends Omit<MonitorContext, 'onLost' | 'hasSession'> {
+interface DispatcherContext
+  extends Omit<MonitorContext, 'onLost' | 'hasSession'>,
+    AdmissionContext {
   readonly parts: readonly PartWork[];
   readonly isStateShared: () => boolean;
   /** Returns the `host:port` of every manager. */

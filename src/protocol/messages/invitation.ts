@@ -32,5 +32,7 @@ export const invitationSchema = lazyObject(() => ({
   stateKey: z.string(),
   /** Names of the etcd members. Absent unless the cluster uses managed etcd. */
   members: z.array(z.string()).exactOptional(),
+  /** Version of the managed etcd's cluster, such as `3.5.0`. Absent from older leaders. */
+  etcdVersion: z.string().exactOptional(),
   managers: z.array(z.object({ nodeId: z.string(), address: z.string() })),
 }));

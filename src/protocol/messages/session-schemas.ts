@@ -145,6 +145,9 @@ export const certificateSchema = lazyObject(() => ({ certificateRequest }));
 const token = text(256);
 export const tokenSchema = lazyObject(() => ({ token }));
 
+/** Version of each etcd program of a host. It is empty for a program that prints none. */
+export const etcdVersionsSchema = z.array(text(64)).max(8);
+
 export const joinSchema = lazyObject(() => ({
   token,
   description: descriptionSchema,
@@ -156,6 +159,8 @@ export const joinSchema = lazyObject(() => ({
   availability: z.enum(['active', 'pause', 'drain']),
   /** PKCS #10 in PEM. The leader refuses a key that another node already uses. */
   certificateRequest,
+  /** Absent from older agents. */
+  etcdVersions: etcdVersionsSchema.exactOptional(),
 }));
 
 export const wayBackSchema = lazyObject(() => ({

@@ -6,6 +6,12 @@ import type { Log } from '../../core/capabilities.ts';
 import type { Scope } from '../../core/scope.ts';
 import { sendRequest } from '../../io/http/http-request.ts';
 import { SYSTEM_CLOCK, systemScope } from '../../io/system.ts';
+import {
+  type EtcdPlaces,
+  type EtcdProgram,
+  MemberProgram,
+  programForNewMember,
+} from './etcd-program.ts';
 import { classifyExit, MemberError } from './member-error.ts';
 import { MEMBER_FLAGS, type MemberStart, memberFlags } from './member-flags.ts';
 import { MemberProcess } from './member-process.ts';
@@ -50,6 +56,8 @@ export interface MemberOptions extends MemberPlace {
   readonly onLost: (error: MemberError) => void;
   /** Ends the supervision as {@link EtcdMember.release} does, even during startup. */
   readonly signal?: AbortSignal;
+  /** Programs to choose from, instead of the installed ones. */
+  readonly places?: EtcdPlaces;
 }
 
 /**
@@ -62,6 +70,7 @@ export interface MemberOptions extends MemberPlace {
 export class EtcdMember {
   readonly #options: MemberOptions;
   readonly #process: MemberProcess;
+  readonly #program: MemberProgram;
   readonly #version: MemberVersion;
   /** Lasts as long as the supervision. */
   readonly #scope: Scope;
@@ -82,6 +91,7 @@ export class EtcdMember {
   private constructor(options: MemberOptions) {
     this.#options = options;
     this.#process = new MemberProcess(options.dataDirectory);
+    this.#program = new MemberProgram(options.dataDirectory, options.places);
     this.#version = new MemberVersion(
       options.dataDirectory,
       this.#process.dataDirectory,
@@ -101,6 +111,12 @@ export class EtcdMember {
   /** Returns the PID of etcd, or undefined if etcd is not running. */
   async pid(): Promise<number | undefined> {
     return (await this.#process.find())?.pid;
+  }
+
+  /** Returns the lowest minor version among all members, or undefined if etcd does not tell it. */
+  async clusterVersion(): Promise<EtcdVersion | undefined> {
+    const version = await this.#askVersion('etcdcluster');
+    return version && { minor: version.minor, patch: undefined };
   }
 
   /** Stops supervising etcd and leaves the process running. */
@@ -131,7 +147,8 @@ export class EtcdMember {
     if (identity === undefined) return false;
     const { pid } = identity;
     if (!(await this.#process.isCurrent(identity, MEMBER_FLAGS))) {
-      const refusal = await this.#version.refusal(await this.#runningVersion());
+      const installed = (await this.#program.find())?.version;
+      const refusal = await this.#version.refusal(installed, await this.#askVersion('etcdserver'));
       if (refusal === undefined) {
         log.info({ pid }, 'restarting etcd: its binary or flags have changed');
         return false;
@@ -141,7 +158,9 @@ export class EtcdMember {
     const ended = this.#process.ended(this.#scope.signal);
     const isAnswering = await this.#answers(ended, ADOPTION_MS);
     if (this.#scope.isClosed) return true; // Supervision has ended: do not restart etcd.
-    if (isAnswering) await this.#version.noteFirst();
+    if (isAnswering && !(await this.#version.isNoted())) {
+      await this.#version.note(await this.#askVersion('etcdserver'));
+    }
     if (!isAnswering) log.warn({ pid }, 'restarting etcd: it does not respond');
     return isAnswering;
   }
@@ -164,18 +183,12 @@ export class EtcdMember {
     const { name, socketDirectory } = this.#options;
     const { dataDirectory } = this.#process;
     await makeSocketDirectory(socketDirectory, name);
-    const needsData = start.kind === 'resume' || start.kind === 'force-new';
-    if (needsData && !(await hasData(dataDirectory))) {
-      const reason = `there is none in ${dataDirectory}`;
-      throw new MemberError({ code: 'MEMBER_DATA_LOST', reason });
-    }
-    const refusal = needsData ? await this.#version.refusal() : undefined;
-    if (refusal !== undefined) throw new MemberError({ code: 'ETCD_UNFIT', reason: refusal });
+    const { path, version } = await this.#chooseProgram(start);
     // After being killed, etcd replaces its stale peer socket, but not its client socket.
     await rm(join(socketDirectory, CLIENT_SOCKET), { force: true });
     const flags = [...memberFlags(name, dataDirectory, start), ...MEMBER_FLAGS];
-    const { ended } = await this.#process.start(socketDirectory, flags);
-    if (await this.#answers(ended, START_MS)) return await this.#version.note();
+    const { ended } = await this.#process.start(socketDirectory, [path, ...flags]);
+    if (await this.#answers(ended, START_MS)) return await this.#version.note(version);
     if (this.#scope.isClosed) return;
     if ((await this.#process.find()) !== undefined) {
       await this.#process.stop();
@@ -185,10 +198,36 @@ export class EtcdMember {
     throw new MemberError(classifyExit(await this.#process.readLog()));
   }
 
-  async #runningVersion(): Promise<EtcdVersion | undefined> {
+  /** Chooses and records the program. Throws a `MemberError` if none may run this member. */
+  async #chooseProgram(start: MemberStart): Promise<EtcdProgram> {
+    const { log, places } = this.#options;
+    const { dataDirectory } = this.#process;
+    if (!(await hasData(dataDirectory))) {
+      if (start.kind === 'resume' || start.kind === 'force-new') {
+        const reason = `there is none in ${dataDirectory}`;
+        throw new MemberError({ code: 'MEMBER_DATA_LOST', reason });
+      }
+      const cluster = start.kind === 'join' ? start.cluster : undefined;
+      const program = await programForNewMember(cluster, places);
+      await this.#program.keep(program);
+      log.info({ path: program.path }, 'starting a new etcd member');
+      return program;
+    }
+    const program = await this.#program.find();
+    if (program === undefined) throw new MemberError({ code: 'ETCD_MISSING' });
+    const reason = await this.#version.refusal(program.version);
+    if (reason !== undefined) throw new MemberError({ code: 'ETCD_UNFIT', reason });
+    if (await this.#program.keep(program)) {
+      log.warn({ path: program.path }, 'the etcd of this member was removed: using the other one');
+    }
+    return program;
+  }
+
+  /** Asks the running process for its own version or its cluster's. */
+  async #askVersion(field: 'etcdserver' | 'etcdcluster'): Promise<EtcdVersion | undefined> {
     const { socketDirectory, name } = this.#options;
     const answer = await httpGet(join(socketDirectory, peerSocket(name)), '/version');
-    return answer === undefined ? undefined : parseVersion(answer);
+    return parseVersion(new RegExp(`"${field}":"([^"]*)"`).exec(answer ?? '')?.[1] ?? '');
   }
 
   /** Waits until etcd serves its peer socket. Returns false if it exits or the time is up. */

@@ -2,7 +2,7 @@ import { CodedError } from '../../core/coded-error.ts';
 
 export type MemberErrorDetail =
   | { readonly code: 'ETCD_MISSING' }
-  /** The installed etcd does not fit the member's data. `reason` names a version to install. */
+  /** The installed etcd does not fit the member's data or cluster. `reason` names a version to install. */
   | { readonly code: 'ETCD_UNFIT'; readonly reason: string }
   /** The member was removed from the cluster. Its data is useless, and the host must rejoin. */
   | { readonly code: 'MEMBER_REMOVED' }
@@ -27,7 +27,7 @@ function describe(detail: MemberErrorDetail): string {
     case 'ETCD_MISSING':
       return (
         'Cannot share the state of managers: the program etcd is missing, ' +
-        'expected 3.4, 3.5 or 3.6, on Debian: apt-get install etcd-server'
+        'expected 3.4, 3.5 or 3.6: install the package weft-etcd'
       );
     case 'ETCD_UNFIT':
       return `Cannot start etcd: ${detail.reason}`;
@@ -58,17 +58,32 @@ const DAMAGES = [
   'failed to recover v3 backend from snapshot',
 ];
 
+/** Plain line that is no error: from gRPC, or from capnslog, the logger before zap. */
+const PLAIN_NOTICE = /^\[?(?:WARNING|INFO)\b|^[\d :.-]+ [WNID] \| /;
+
 /** Determines why etcd exited, from the tail of its log. */
 export function classifyExit(log: string): MemberErrorDetail {
   if (log.includes(REMOVAL)) return { code: 'MEMBER_REMOVED' };
-  const lines = log.split('\n').flatMap((line) => parseLine(line));
-  const reason = lines.at(-1) ?? 'it exited without logging an error, as happens on a full disk';
+  const lines = log.split('\n');
+  const reason =
+    lines.flatMap((line) => parseLine(line)).at(-1) ??
+    plainError(lines) ??
+    'it exited without logging an error, as happens on a full disk';
   if (reason.includes(NO_PEER)) return { code: 'PEERS_UNREACHABLE' };
   const isDamaged = DAMAGES.some((text) => log.includes(text));
   return { code: isDamaged ? 'MEMBER_DATA_LOST' : 'MEMBER_FAILED', reason };
 }
 
-/** Extracts the error, if any, from one line of etcd's output: a JSON log line or a Go panic. */
+/**
+ * Finds an error that bypassed the JSON log, such as an unknown flag or a failed exec. It is the
+ * first line after that log, because a usage text may follow.
+ */
+function plainError(lines: readonly string[]): string | undefined {
+  const rest = lines.slice(lines.findLastIndex((line) => line.startsWith('{')) + 1);
+  return rest.find((line) => line.trim() !== '' && !PLAIN_NOTICE.test(line));
+}
+
+/** Extracts the error, if any, from one line of etcd's output: a JSON log line or a Go crash. */
 function parseLine(line: string): readonly string[] {
   if (line === '') return [];
   try {
@@ -76,6 +91,6 @@ function parseLine(line: string): readonly string[] {
     if (level === 'info' || level === 'warn' || msg === undefined) return [];
     return [error === undefined ? msg : `${msg}: ${error}`];
   } catch {
-    return line.startsWith('panic: ') ? [line] : [];
+    return /^(?:panic|fatal error): /.test(line) ? [line] : [];
   }
 }

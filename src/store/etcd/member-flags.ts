@@ -1,5 +1,6 @@
 import { randomUUID } from 'node:crypto';
 import { ETCD_TXN_OPS } from '../etcd-access.ts';
+import type { EtcdVersion } from './member-version.ts';
 import { CLIENT_SOCKET, peerUrl } from './peer-socket.ts';
 
 /** Mode in which a member starts. If it runs or has data, only `force-new` has an effect. */
@@ -7,7 +8,11 @@ export type MemberStart =
   /** Starts as the only member of a new etcd cluster. */
   | { readonly kind: 'new' }
   /** Joins with the names that `MemberList.invite` returned. After a failure, invite again. */
-  | { readonly kind: 'join'; readonly members: readonly string[] }
+  | {
+      readonly kind: 'join';
+      readonly members: readonly string[];
+      readonly cluster?: EtcdVersion | undefined;
+    }
   /** Restarts the etcd member from its existing data. */
   | { readonly kind: 'resume' }
   /**

@@ -8,7 +8,6 @@ import { tolerateDamage } from '../../io/file-error.ts';
 import { ALLOWANCES, Governor } from '../../io/priority/governor.ts';
 import { wholeProcess } from '../../io/priority/process-threads.ts';
 import {
-  findExecutable,
   isRunning,
   type ProcessIdentity,
   parseProcessStat,
@@ -18,7 +17,6 @@ import {
 } from '../../io/process.ts';
 import { SYSTEM_CLOCK } from '../../io/system.ts';
 import { VersionedFile } from '../../io/versioned-file.ts';
-import { MemberError } from './member-error.ts';
 
 const SHELL = '/bin/sh';
 /** Maximum size of etcd's log, give or take a line. One rotated file doubles the disk usage. */
@@ -83,11 +81,9 @@ export class MemberProcess {
 
   /**
    * Starts etcd in `directory`, so that it outlives the agent. `ended` resolves when it has exited
-   * and its log is complete. Throws ETCD_MISSING if it is not installed.
+   * and its log is complete.
    */
-  async start(directory: string, args: readonly string[]): Promise<{ ended: Promise<void> }> {
-    const etcd = await findExecutable('etcd', SYSTEM_PATH, '/');
-    if (!etcd.found) throw new MemberError({ code: 'ETCD_MISSING' });
+  async start(directory: string, command: readonly string[]): Promise<{ ended: Promise<void> }> {
     await mkdir(this.#directory, { recursive: true, mode: 0o700 });
     await rm(join(this.#directory, 'process'), { force: true });
     const launch = [
@@ -100,7 +96,7 @@ export class MemberProcess {
     ];
     const nowhere = await open('/dev/null', 'w');
     try {
-      const { ended } = await spawnDetached([...launch, etcd.path, ...args], {
+      const { ended } = await spawnDetached([...launch, ...command], {
         directory,
         env: { PATH: SYSTEM_PATH },
         stdout: nowhere.fd,

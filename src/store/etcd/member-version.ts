@@ -4,7 +4,6 @@ import * as z from 'zod';
 import type { Log } from '../../core/capabilities.ts';
 import { tolerateDamage } from '../../io/file-error.ts';
 import { readJsonFile, writeJsonFile } from '../../io/json-file.ts';
-import { findExecutable, runCommand, SYSTEM_PATH } from '../../io/process.ts';
 
 /** A version of etcd. The major version has been 3 since 2016. */
 export interface EtcdVersion {
@@ -20,6 +19,9 @@ export interface MemberVersions {
   /** Cluster version in the member's data: the lowest version among all members. */
   readonly cluster: EtcdVersion | undefined;
 }
+
+/** Oldest minor version that has learners, and all flags of a member. */
+const MINOR_MIN = 4;
 
 /**
  * Minimum patch level of etcd 3.5 for an upgrade to 3.6. With data from an older patch level,
@@ -46,19 +48,42 @@ export function refuseVersion(
   { data, cluster = data }: MemberVersions,
 ): string | undefined {
   const oldest = Math.min(data.minor, cluster.minor);
-  const given = `etcd ${format(installed)} is installed`;
+  const given = `etcd ${formatVersion(installed)} is installed`;
   if (installed.minor < data.minor) {
-    return `${given}, and version ${format(data)} wrote the data: install etcd 3.${data.minor}`;
+    return `${given}, and version ${formatVersion(data)} wrote the data: install etcd 3.${data.minor}`;
   }
   if (installed.minor > oldest + 1) {
     return `${given}, and the cluster has version 3.${oldest}: install etcd 3.${oldest + 1} on all managers first`;
   }
   const isUnfit = data.minor === 5 && (data.patch ?? 0) < PATCH_BEFORE_3_6;
   if (installed.minor !== 6 || !isUnfit) return undefined;
-  return `${given}, and version ${format(data)} wrote the data: install etcd 3.5.${PATCH_BEFORE_3_6} or a later 3.5 on all managers first`;
+  return `${given}, and version ${formatVersion(data)} wrote the data: install etcd 3.5.${PATCH_BEFORE_3_6} or a later 3.5 on all managers first`;
 }
 
-function format({ minor, patch }: EtcdVersion): string {
+/**
+ * Returns the reason why none of a host's programs may run a new member. A member must not be older
+ * than its cluster, and at most one minor version newer.
+ *
+ * @param installed - Version of each program. Undefined stands for a program that prints none.
+ */
+export function refuseNewMember(
+  installed: readonly (EtcdVersion | undefined)[],
+  cluster: EtcdVersion | undefined,
+): string | undefined {
+  // A cluster has the version 3.0 until its members have agreed on one.
+  const known = cluster !== undefined && cluster.minor >= MINOR_MIN ? cluster.minor : undefined;
+  const [min, max] = known === undefined ? [MINOR_MIN, Infinity] : [known, known + 1];
+  if (installed.some((one) => one && one.minor >= min && one.minor <= max)) return undefined;
+  const names = installed.map((one) => (one ? formatVersion(one) : 'without a version'));
+  const given = names.length === 0 ? 'no etcd' : `etcd ${names.join(' and ')}`;
+  const expected =
+    known === undefined
+      ? `3.${min} or newer, as in the package weft-etcd`
+      : `3.${min} or 3.${max}, because the cluster has version 3.${min}`;
+  return `${given} ${names.length > 1 ? 'are' : 'is'} installed, expected ${expected}`;
+}
+
+export function formatVersion({ minor, patch }: EtcdVersion): string {
   return `3.${minor}.${patch ?? 'x'}`;
 }
 
@@ -76,8 +101,10 @@ export class MemberVersion {
   }
 
   /** Applies {@link refuseVersion} to the installed etcd. `running` is that of a live process. */
-  async refusal(running?: EtcdVersion): Promise<string | undefined> {
-    const installed = await installedVersion();
+  async refusal(
+    installed: EtcdVersion | undefined,
+    running?: EtcdVersion,
+  ): Promise<string | undefined> {
     const noted = running ?? (await this.#read());
     if (installed === undefined || installed.minor === noted?.minor) return undefined;
     const cluster = await clusterVersionIn(this.#database);
@@ -85,19 +112,15 @@ export class MemberVersion {
     return data && refuseVersion(installed, { data, cluster });
   }
 
-  /** Saves the installed etcd version as the last version that opened the member's data. */
-  async note(): Promise<void> {
-    const version = await installedVersion();
-    if (version !== undefined) await this.#write(version);
+  /** Saves the last version that opened the member's data, if it is known. */
+  async note(version: EtcdVersion | undefined): Promise<void> {
+    if (version === undefined) return;
+    await writeJsonFile(this.#note, { version: `3.${version.minor}.${version.patch ?? 0}` });
   }
 
-  /** Saves the installed version if none is saved, as for a member of an older agent. */
-  async noteFirst(): Promise<void> {
-    if ((await this.#read()) === undefined) await this.note();
-  }
-
-  async #write({ minor, patch = 0 }: EtcdVersion): Promise<void> {
-    await writeJsonFile(this.#note, { version: `3.${minor}.${patch}` });
+  /** Checks whether a version is saved. A member of an older agent has none. */
+  async isNoted(): Promise<boolean> {
+    return (await this.#read()) !== undefined;
   }
 
   async #read(): Promise<EtcdVersion | undefined> {
@@ -105,13 +128,6 @@ export class MemberVersion {
     const found = noteSchema.safeParse(saved);
     return found.success ? parseVersion(found.data.version) : undefined;
   }
-}
-
-/** Runs `etcd --version`. Returns undefined if etcd is missing or prints no version. */
-async function installedVersion(): Promise<EtcdVersion | undefined> {
-  const etcd = await findExecutable('etcd', SYSTEM_PATH, '/');
-  if (!etcd.found) return undefined;
-  return parseVersion(await runCommand([etcd.path, '--version']).catch(() => ''));
 }
 
 /**

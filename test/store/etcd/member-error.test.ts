@@ -4,7 +4,7 @@ import { classifyExit } from '../../../src/store/etcd/member-error.ts';
 const WARNING =
   '{"level":"warn","ts":"2026-12-18T15:25:37.239Z","caller":"auth/store.go:1380","msg":"simple token is not cryptographically signed"}\n';
 
-// The samples are the last log lines of etcd 3.4.23 after each kind of failure.
+// The JSON lines and the panic are the last log lines of etcd 3.4.23 after each kind of failure.
 for (const [what, log, expected] of [
   [
     'removed by the others',
@@ -36,8 +36,23 @@ for (const [what, log, expected] of [
     },
   ],
   [
+    'with a flag that it does not know',
+    'flag provided but not defined: -logger\nUsage:\n\n  etcd [flags]\n    Start an etcd server.\n',
+    { code: 'MEMBER_FAILED', reason: 'flag provided but not defined: -logger' },
+  ],
+  [
+    'not executed',
+    'weft-etcd: 11: exec: /usr/bin/etcd: Permission denied\n',
+    { code: 'MEMBER_FAILED', reason: 'weft-etcd: 11: exec: /usr/bin/etcd: Permission denied' },
+  ],
+  [
+    'without memory, after an earlier error',
+    '{"level":"error","msg":"earlier"}\nfatal error: runtime: out of memory\n\nruntime stack:\n',
+    { code: 'MEMBER_FAILED', reason: 'fatal error: runtime: out of memory' },
+  ],
+  [
     'killed',
-    '',
+    'WARNING: 2026/12/18 15:35:44 grpc: addrConn.createTransport failed to connect\n',
     {
       code: 'MEMBER_FAILED',
       reason: 'it exited without logging an error, as happens on a full disk',

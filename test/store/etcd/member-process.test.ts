@@ -89,7 +89,7 @@ test('an etcd member’s log is rotated into at most two files of bounded size',
   const directory = mkdtempSync(join(tmpdir(), 'weft-log-'));
   t.teardown(() => rmSync(directory, { recursive: true }));
   const process = new MemberProcess(join(directory, 'data'), 5_000);
-  await process.start(directory, ['--help']); // Prints about 15 KB.
+  await process.start(directory, ['etcd', '--help']); // Prints about 15 KB.
   const log = await eventually('the last option is there', async () => {
     const text = await process.readLog();
     return text.includes('--force-new-cluster') ? text : undefined;

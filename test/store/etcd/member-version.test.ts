@@ -66,9 +66,10 @@ test('the agent compares the installed etcd version with the version that wrote 
     return version !== undefined && version.minor >= 4 ? version.minor : undefined;
   });
   const version = new MemberVersion(dataDirectory, `${dataDirectory}/data`, SILENT_LOG);
-  t.equal(await version.refusal(), undefined);
+  const installed = { minor, patch: 0 };
+  t.equal(await version.refusal(installed), undefined);
   t.match(
-    await version.refusal({ minor: minor + 1, patch: 0 }),
+    await version.refusal(installed, { minor: minor + 1, patch: 0 }),
     `version 3.${minor + 1}.0 wrote the data: install etcd 3.${minor + 1}`,
   );
   t.equal(await clusterVersionIn(`${dataDirectory}/none`), undefined);
