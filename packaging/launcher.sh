@@ -3,4 +3,4 @@
 self=$(command -p readlink -f -- "$0") || exit
 # Root shares the agent's compile cache, which the removal of a package deletes.
 if [ -O /var/cache/weft ]; then export NODE_COMPILE_CACHE="${NODE_COMPILE_CACHE-/var/cache/weft}"; fi
-exec "${self%/*}/node" "${self%/*}/bin/${self##*/}.mjs" "$@"
+exec "${self%/*}/node" "$self.mjs" "$@"

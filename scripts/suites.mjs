@@ -215,7 +215,7 @@ export const SUITES = {
   },
   packages: {
     about: "every package, the .deb on booted Debian hosts, and the DaemonSet's pod",
-    files: ['packages/{daemon-set,debian-package,reboots}'],
+    files: ['packages/{daemon-set,debian-package,managers,reboots}'],
     repeats: ['e2e/agent/installed-forms'],
     variants: [{ WEFT_FORMS: 'all' }],
     programs: { ...PACKAGE_PROGRAMS, ...PACKAGE_TEST_PROGRAMS },

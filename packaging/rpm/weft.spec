@@ -1,7 +1,7 @@
 # scripts/package/rpm.ts defines the macros that begin with "weft_", and appends the changelog.
 Name: weft
 Version: %{weft_version}
-Release: 1
+Release: %{weft_release}
 Summary: Overlay networks, services and published ports for plain hosts
 License: %{weft_license}
 Group: System Environment/Daemons

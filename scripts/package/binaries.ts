@@ -49,11 +49,7 @@ export function fetchLocked(name: string): string {
  * @throws {Error} if the download differs from `integrity`
  */
 export function fetchPackage(spec: string, integrity: string, members: string[] = []): string {
-  const folder = join(CACHE, createHash('sha256').update(integrity).digest('hex'));
-  if (existsSync(folder)) return folder;
-  mkdirSync(CACHE, { recursive: true });
-  const work = mkdtempSync(`${folder}-`);
-  try {
+  return cached(integrity, (work) => {
     const pack = ['pack', spec, '--prefer-offline', '--json', '--pack-destination', work];
     const archive = join(work, JSON.parse(run('npm', pack))[0].filename);
     const actual = `sha512-${createHash('sha512').update(readFileSync(archive)).digest('base64')}`;
@@ -61,8 +57,24 @@ export function fetchPackage(spec: string, integrity: string, members: string[] 
       throw new Error(`Cannot use ${spec}: its integrity is ${actual}, expected ${integrity}`);
     }
     run('tar', ['-xzf', archive, '--no-same-owner', '-C', work, ...members]);
+    return join(work, 'package');
+  });
+}
+
+/**
+ * Returns the cache's folder for a pinned hash.
+ *
+ * @param fill - Gets an empty folder if the cache lacks one, and returns the verified folder in it.
+ */
+export function cached(hash: string, fill: (work: string) => string): string {
+  const folder = join(CACHE, createHash('sha256').update(hash).digest('hex'));
+  if (existsSync(folder)) return folder;
+  mkdirSync(CACHE, { recursive: true });
+  const work = mkdtempSync(`${folder}-`);
+  try {
+    const filled = fill(work);
     // A parallel build may have filled the cache in the meantime.
-    if (!existsSync(folder)) renameSync(join(work, 'package'), folder);
+    if (!existsSync(folder)) renameSync(filled, folder);
     return folder;
   } finally {
     rmSync(work, { recursive: true, force: true });

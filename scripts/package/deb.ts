@@ -1,4 +1,4 @@
-// Builds the Debian package.
+// Builds Debian packages.
 import { createHash } from 'node:crypto';
 import { lstatSync, readFileSync, renameSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
@@ -17,11 +17,45 @@ import {
 } from './files.ts';
 import { copyTree, type PackageJob } from './tree.ts';
 
-/** Builds the package and returns its path. */
-export function buildDeb({ tree, architecture, work, output, isFast }: PackageJob): string {
-  const root = join(work, 'root');
-  copyTree(tree, root);
+export interface DebFacts {
+  readonly name: string;
+  readonly version: string;
+  /** Path in the checkout of the other fields of the control file. */
+  readonly control: string;
+  /** Sentence for the changelog. */
+  readonly change: string;
+  /** Maintainer scripts in `packaging/deb`. */
+  readonly scripts?: readonly string[];
+}
+
+/** Builds weft's package and returns its path. */
+export function buildDeb(job: PackageJob): string {
+  const root = join(job.work, 'root');
+  copyTree(job.tree, root);
   followDebianPolicy(root);
+  return packDeb(root, job, {
+    name: 'weft',
+    version: SYSTEM_VERSION,
+    control: 'packaging/deb/control',
+    change: 'See CHANGELOG.md.',
+    scripts: ['postinst', 'prerm', 'postrm'],
+  });
+}
+
+/** Packs the files in `root`, with a changelog, and returns the package's path. */
+export function packDeb(
+  root: string,
+  { architecture, output, isFast }: PackageJob,
+  { name, version, control, change, scripts = [] }: DebFacts,
+): string {
+  const documents = join(root, 'usr/share/doc', name);
+  // The file `copyright` refers to Debian's own copy of the license.
+  rmSync(join(documents, 'LICENSE'));
+  const date = new Date(sourceDateSeconds() * 1000).toUTCString().replace('GMT', '+0000');
+  const entry = `${name} (${version}) stable; urgency=medium\n\n  * ${change}\n\n -- ${PACKAGER}  ${date}\n`;
+  // A version with a revision is that of another project's program.
+  const changelog = version.includes('-') ? 'changelog.Debian.gz' : 'changelog.gz';
+  put(join(documents, changelog), gzipSync(entry, { level: 9 }));
   const files = listTree(root).filter((path) => lstatSync(join(root, path)).isFile());
   const sizeKib = files.reduce(
     (sum, path) => sum + Math.ceil(lstatSync(join(root, path)).size / 1024),
@@ -36,17 +70,19 @@ export function buildDeb({ tree, architecture, work, output, isFast }: PackageJo
     .filter((path) => !conffiles.includes(path))
     .map((path) => `${md5(path)}  ${path}\n`);
   put(join(root, 'DEBIAN/md5sums'), sums.join(''));
-  put(join(root, 'DEBIAN/conffiles'), conffiles.map((path) => `/${path}\n`).join(''));
+  if (conffiles.length > 0) {
+    put(join(root, 'DEBIAN/conffiles'), conffiles.map((path) => `/${path}\n`).join(''));
+  }
   put(
     join(root, 'DEBIAN/control'),
-    `Package: weft\nVersion: ${SYSTEM_VERSION}\nArchitecture: ${architecture}\n` +
-      `Maintainer: ${PACKAGER}\nInstalled-Size: ${sizeKib}\n${readSource('packaging/deb/control')}`,
+    `Package: ${name}\nVersion: ${version}\nArchitecture: ${architecture}\n` +
+      `Maintainer: ${PACKAGER}\nInstalled-Size: ${sizeKib}\n${readSource(control)}`,
   );
-  for (const script of ['postinst', 'prerm', 'postrm']) {
+  for (const script of scripts) {
     put(join(root, 'DEBIAN', script), readWithScriptlets(`deb/${script}`), 0o755);
   }
   normalizeTree(root);
-  const file = join(output, `weft_${SYSTEM_VERSION}_${architecture}.deb`);
+  const file = join(output, `${name}_${version}_${architecture}.deb`);
   // The dpkg of Debian 11 cannot unpack zstd. Higher levels of xz take four times as long.
   const compression = isFast ? ['-Znone'] : ['-Zxz', '-z2'];
   run('dpkg-deb', ['--root-owner-group', ...compression, '--build', root, file], {
@@ -61,14 +97,9 @@ function followDebianPolicy(root: string): void {
   renameSync(join(zsh, 'site-functions'), join(zsh, 'vendor-completions'));
   // Debian's podman and containerd both look in /usr/lib/cni.
   rmSync(join(root, 'usr/libexec'), { recursive: true });
-  link(join(root, 'usr/lib/cni/weft-cni'), '../weft/weft-cni');
-  link(join(root, 'usr/lib/netavark/weft'), '../weft/weft-cni');
-  const documents = join(root, 'usr/share/doc/weft');
-  rmSync(join(documents, 'LICENSE'));
-  put(join(documents, 'copyright'), readSource('packaging/deb/copyright'));
-  const date = new Date(sourceDateSeconds() * 1000).toUTCString().replace('GMT', '+0000');
-  const entry = `weft (${SYSTEM_VERSION}) stable; urgency=medium\n\n  * See CHANGELOG.md.\n\n -- ${PACKAGER}  ${date}\n`;
-  put(join(documents, 'changelog.gz'), gzipSync(entry, { level: 9 }));
+  link(join(root, 'usr/lib/cni/weft-cni'), '../weft/bin/weft-cni');
+  link(join(root, 'usr/lib/netavark/weft'), '../weft/bin/weft-cni');
+  put(join(root, 'usr/share/doc/weft/copyright'), readSource('packaging/deb/copyright'));
   put(
     join(root, 'usr/share/lintian/overrides/weft'),
     readSource('packaging/deb/lintian-overrides'),

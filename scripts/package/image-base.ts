@@ -43,7 +43,7 @@ export function stageImageBase(root: string, { tree, architecture, work }: Packa
     debian.add(path);
   }
   for (const path of DATA_FILES.flatMap((pattern) => debian.find(pattern))) debian.add(path);
-  for (const path of listTree(tree).filter((entry) => /\/weft\/node$|\.node$/.test(entry))) {
+  for (const path of listTree(tree).filter((entry) => /\/bin\/node$|\.node$/.test(entry))) {
     debian.addLibrariesOf(join(tree, path));
   }
   for (const name of ['iptables', 'ip6tables']) {

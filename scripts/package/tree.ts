@@ -6,7 +6,7 @@ import { link, MANIFEST, normalizeTree, put, ROOT, readSource, run } from './fil
 
 /** Input of a package format. */
 export interface PackageJob {
-  /** Folder that {@link stageTree} has filled. A format must not change the folder. */
+  /** Folder with the package's files, as from {@link stageTree}. A format must not change the folder. */
   readonly tree: string;
   readonly architecture: Architecture;
   /** Empty folder for the format's temporary files. */
@@ -48,6 +48,9 @@ const KOFFI_FILES = [
 /**
  * Fills `tree` with an installation of weft, as `usr/` and `etc/`. All links are relative, and
  * all modes and times are reproducible.
+ *
+ * Every executable is in a folder `bin`, where SELinux gives it the type `bin_t`. With `lib_t`, the
+ * agent would stay in systemd's domain, which forbids V8's executable memory and TUN devices.
  */
 export function stageTree(tree: string, architecture: Architecture): void {
   const home = join(tree, 'usr/lib/weft');
@@ -56,9 +59,11 @@ export function stageTree(tree: string, architecture: Architecture): void {
   stageManualPages(join(tree, 'usr/share/man'));
   stageBinaries(home, architecture);
   stageDocuments(join(tree, 'usr/share/doc/weft'), home, architecture);
-  link(join(tree, 'usr/bin/weft'), '../lib/weft/weft');
-  link(join(tree, 'usr/libexec/cni/weft-cni'), '../../lib/weft/weft-cni');
-  link(join(tree, 'usr/libexec/netavark/weft'), '../../lib/weft/weft-cni');
+  // Units and CNI links name these paths.
+  for (const name of ['weft', 'weft-cni', 'node']) link(join(home, name), `bin/${name}`);
+  link(join(tree, 'usr/bin/weft'), '../lib/weft/bin/weft');
+  link(join(tree, 'usr/libexec/cni/weft-cni'), '../../lib/weft/bin/weft-cni');
+  link(join(tree, 'usr/libexec/netavark/weft'), '../../lib/weft/bin/weft-cni');
   for (const [file, path] of Object.entries(HOST_FILES))
     copy(`packaging/${file}`, join(tree, path));
   normalizeTree(tree);
@@ -80,7 +85,7 @@ function stageProgram(home: string): void {
   const manifest = { name: 'weft', version, license, type: 'module' };
   put(join(home, 'package.json'), `${JSON.stringify(manifest, null, 2)}\n`);
   for (const name of ['weft', 'weft-cni']) {
-    put(join(home, name), readSource('packaging/launcher.sh'), 0o755);
+    put(join(home, 'bin', name), readSource('packaging/launcher.sh'), 0o755);
   }
 }
 
@@ -90,7 +95,7 @@ function stageBinaries(home: string, architecture: Architecture): void {
     mkdirSync(dirname(to), { recursive: true });
     run(`${gnu}-linux-gnu-strip`, ['--strip-unneeded', '-o', to, from]);
   };
-  strip(join(fetchNode(architecture), 'bin/node'), join(home, 'node'));
+  strip(join(fetchNode(architecture), 'bin/node'), join(home, 'bin/node'));
   for (const file of KOFFI_FILES) {
     copy(`node_modules/koffi/${file}`, join(home, 'node_modules/koffi', file));
   }

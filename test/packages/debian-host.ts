@@ -46,11 +46,11 @@ export function debianRoot(release: string, extras: readonly string[] = []): str
   return join(root, 'root');
 }
 
-/** Builds the package of a checkout for this machine. */
-export function buildPackage(checkout: string, output: string): void {
+/** Builds Debian packages of a checkout for this machine. */
+export function buildPackage(checkout: string, output: string, names = ['weft']): void {
   const arch = process.arch === 'x64' ? 'amd64' : 'arm64';
   const flags = ['--arch', arch, '--format', 'deb', '--fast', '--output', output];
-  execFileSync(process.execPath, ['scripts/package/main.ts', ...flags], {
+  execFileSync(process.execPath, ['scripts/package/main.ts', ...flags, '--package', ...names], {
     cwd: checkout,
     env: {
       ...process.env,

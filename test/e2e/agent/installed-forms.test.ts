@@ -1,6 +1,13 @@
 // Smoke test that runs weft's main job from each form in which users get weft. CI covers
 // npm's global installations and the Debian package. WEFT_FORMS=all adds the other forms.
-import { existsSync, mkdtempSync, readdirSync, readFileSync, realpathSync } from 'node:fs';
+import {
+  existsSync,
+  lstatSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  realpathSync,
+} from 'node:fs';
 import { join } from 'node:path';
 import { type Test, test } from 'tap';
 import { packageVersion } from '../../../src/io/package-version.ts';
@@ -57,6 +64,7 @@ for (const [name, install] of Object.entries({ ...NPM_FORMS, ...PACKAGE_FORMS })
     t.teardown(() => lab.close());
     const installation = await install(realpathSync(mkdtempSync(join(lab.folder, 'form-'))));
     if (name in NPM_FORMS) checkNpmFiles(t, installation);
+    else checkPackageFiles(t, installation);
     const libraries = readFileSync(join(installation.home, 'dist/src/weft.cdx.json'), 'utf8');
     t.match(libraries, '"pkg:npm/zod@', 'scanners find the bundled libraries');
     const [first, second] = await Promise.all([
@@ -184,6 +192,19 @@ async function checkOwnFiles(t: Test, { pid, exec }: FormHost, own: Installation
     [true],
     'koffi is the only native module, and belongs to the installation',
   );
+}
+
+/** Checks that SELinux gives each executable the type `bin_t`, and that its earlier path works. */
+function checkPackageFiles(t: Test, { home, weft }: Installation): void {
+  const executables = readdirSync(home, { recursive: true, encoding: 'utf8' }).filter((path) => {
+    const stats = lstatSync(join(home, path));
+    return stats.isFile() && (stats.mode & 0o111) !== 0;
+  });
+  t.same(executables.sort(), ['bin/node', 'bin/weft', 'bin/weft-cni']);
+  for (const name of ['node', 'weft', 'weft-cni']) {
+    t.equal(realpathSync(join(home, name)), join(home, 'bin', name));
+  }
+  t.equal(realpathSync(weft), join(home, 'bin/weft'));
 }
 
 function checkNpmFiles(t: Test, { home, modules }: Installation): void {

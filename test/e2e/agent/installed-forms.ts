@@ -79,7 +79,7 @@ export async function buildForm(folder: string, format: string): Promise<string>
     'SOURCE_DATE_EPOCH=86400',
     process.execPath,
     'scripts/package/main.ts',
-    ...flags,
+    ...['--package', 'weft', ...flags],
   ]);
   return join(output, readdirSync(output).find((name) => name.startsWith('weft'))!);
 }
@@ -92,7 +92,7 @@ export function packageInstallation(prefix: string): Installation {
     plugin: join(home, 'weft-cni'),
     home,
     modules: join(home, 'node_modules'),
-    node: join(home, 'node'),
+    node: join(home, 'bin/node'),
     path: SYSTEM_PATH,
   };
 }

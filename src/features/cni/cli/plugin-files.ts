@@ -1,6 +1,6 @@
 // Finds the files that weft-cni needs on a host without Node.
 import { existsSync, readdirSync } from 'node:fs';
-import { basename, join, relative } from 'node:path';
+import { basename, dirname, join, relative } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { InstallError } from './install-error.ts';
 
@@ -32,7 +32,9 @@ export function pluginFiles(): PluginFiles {
   const program = ['bin', 'dist/src']
     .flatMap((part) => readdirSync(join(root, part), { recursive: true, withFileTypes: true }))
     .filter((entry) => entry.isFile() && !entry.name.endsWith('.map'))
-    .map((entry) => join(entry.parentPath, entry.name));
+    .map((entry) => join(entry.parentPath, entry.name))
+    // A package also has its Node and its launchers in `bin`.
+    .filter((path) => dirname(path) !== join(root, 'bin') || path.endsWith('.mjs'));
   const { sharedObjects } = process.report.getReport() as { sharedObjects: string[] };
   const libraries = sharedObjects.filter((path) => /^\/.*\.so[.\d]*$/.test(path));
   const loader = libraries.map((path) => basename(path)).find((name) => LOADER.test(name));
