@@ -1,4 +1,4 @@
-import { existsSync, statSync } from 'node:fs';
+import { existsSync, readFileSync, statSync } from 'node:fs';
 import { mkdir, readdir, stat } from 'node:fs/promises';
 import { invariant } from '../../core/invariant.ts';
 import { formatMac, type Ipv4, type Mac } from '../../core/net/address.ts';
@@ -24,9 +24,8 @@ export function netnsPath(name: string): string {
 
 /** Sysctls for a task's network namespace that override the kernel's defaults. */
 const TASK_SYSCTLS: Sysctls = {
-  // The task has its own network stack, so its user may bind port 80 and ping, as in Docker.
+  // The task has its own network stack, so its user may bind port 80, as in Docker.
   'net/ipv4/ip_unprivileged_port_start': '0',
-  'net/ipv4/ping_group_range': '0 2147483647',
   // Disable reverse-path filtering: a task on several networks may receive a request on one
   // interface and reply on another. Set both `all` and `default`, because a new namespace inherits
   // the host's values. The kernel applies the higher of `all` and the interface's value.
@@ -38,6 +37,11 @@ const TASK_SYSCTLS: Sysctls = {
   // configureInterface() enables IPv6 on dual-stack networks.
   'net/ipv6/conf/default/disable_ipv6': '1',
 };
+
+/** Groups of this user namespace (user_namespaces(7)). A kernel without those lacks the file. */
+const GROUP_MAP = '/proc/self/gid_map';
+/** Highest group that `ping_group_range` takes in every kernel. */
+const PING_GROUP_MAX = 2 ** 31 - 1;
 
 /**
  * Number of unanswered probes, one per second, after which an overlay interface gives up a known
@@ -109,7 +113,24 @@ export async function createNetns(name: string): Promise<void> {
     await runCommand(['ip', 'netns', 'add', name]);
   }
   await setLink('lo', { isUp: true }, netnsPath(name));
-  await writeSysctls(TASK_SYSCTLS, netnsPath(name));
+  const mayPing = { 'net/ipv4/ping_group_range': pingGroups() };
+  await writeSysctls({ ...TASK_SYSCTLS, ...mayPing }, netnsPath(name));
+}
+
+/**
+ * Returns the groups that may ping in a task: all, as in Docker. In a user namespace, the kernel
+ * takes only a range that is mapped in one piece, so the largest piece must do.
+ */
+function pingGroups(): string {
+  const map = existsSync(GROUP_MAP) ? readFileSync(GROUP_MAP, 'utf8') : '';
+  const pieces = Array.from(map.matchAll(/(\d+) +\d+ +(\d+)/g), ([, first, count]) => ({
+    first: Number(first),
+    count: Number(count),
+  }));
+  const [{ first, count } = { first: 0, count: Infinity }] = pieces.sort(
+    (a, b) => b.count - a.count,
+  );
+  return `${first} ${Math.min(first + count - 1, PING_GROUP_MAX)}`;
 }
 
 /**

@@ -2,7 +2,6 @@
 import { formatIpCidr, type IpCidr } from '../../core/net/cidr.ts';
 import { formatIp, type Ip, isIpv6 } from '../../core/net/ip.ts';
 import { WEFT_DOMAIN } from '../../dns/zone.ts';
-import { udpReplies } from './container-rules.ts';
 import { baseChain, chain, renderTable } from './nft-syntax.ts';
 
 /** Offset of the queried name from the UDP header (RFC 768; RFC 1035, section 4.1.1). */
@@ -25,8 +24,6 @@ export interface InterfaceFamily {
 
 export interface AttachmentRuleset {
   readonly table: string;
-  /** Index of the interface in the container. */
-  readonly index: number;
   /** Conntrack zone of the redirected queries, unique in the container. */
   readonly zone: number;
   readonly families: readonly InterfaceFamily[];
@@ -34,11 +31,11 @@ export interface AttachmentRuleset {
   readonly domain: string | undefined;
 }
 
-/** Renders the commands that replace the table of an interface. */
-export function renderAttachmentRuleset(ruleset: AttachmentRuleset): string {
-  const { table, index, families, domain } = ruleset;
+/** Renders the commands that replace the table of an interface, with its rules for UDP replies. */
+export function renderAttachmentRuleset(ruleset: AttachmentRuleset, udpReplies: string): string {
+  const { table, domain } = ruleset;
   const names = domain === undefined ? '' : nameRedirect(ruleset, domain);
-  return renderTable(table, [udpReplies(index, families), names]);
+  return renderTable(table, [udpReplies, names]);
 }
 
 /**

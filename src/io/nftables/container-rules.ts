@@ -6,9 +6,12 @@ import { neighborSysctls } from '../linux/netns.ts';
 import { writeSysctls } from '../linux/sysctls.ts';
 import { runCommand } from '../process.ts';
 import { requireLink, setLink } from '../routing/links.ts';
+import { ignoring } from '../routing/netlink.ts';
 import {
+  addRule,
   defaultVia,
   deleteSourceRules,
+  familyOf,
   findGatewayLink,
   hasRoute,
   MAIN_TABLE,
@@ -18,6 +21,7 @@ import {
 } from '../routing/route-changes.ts';
 import { setNoqueue } from '../routing/tc-filters.ts';
 import { baseChain, chain, renderTableParts, renderTableRemoval } from './nft-syntax.ts';
+import { isForbiddenRule } from './packet-writes.ts';
 
 /** Routing table for replies through a container's `eth0`. `eth1` has the next, and so on. */
 export const ANSWER_TABLE = 4_789;
@@ -36,6 +40,8 @@ const UNANSWERED_RETRY_SECONDS = 120;
 const CLIENT_TIMEOUT_SECONDS = 180;
 /** Maximum number of remembered UDP clients per address family. */
 const CLIENTS_MAX = 65_535;
+/** Conntrack zones of translated UDP replies. They lie above the zones of the CNI plugin. */
+const REPLY_ZONES = { first: 60_000, count: 5_000 } as const;
 
 /** Address that only a default route reaches (RFC 5737). */
 const FAR_ADDRESS = parseIpv4('198.51.100.1');
@@ -90,7 +96,7 @@ export async function setUpContainer(netnsPath: string, link: ContainerInterface
   const autoconf = AUTOCONF6.map((key) => `ipv6/conf/${name}/${key}`);
   if (address6 !== undefined) await writeSettings(netnsPath, autoconf, '0');
   await writeSysctls(neighborSysctls(name, address6 !== undefined), netnsPath);
-  const table = ANSWER_TABLE + Number(/\d+$/.exec(name)?.[0] ?? 0);
+  const table = answerTableOf(name);
   const bridge =
     link.isOnBridge === true ? await findGatewayLink(FAR_ADDRESS, netnsPath) : undefined;
   const isOverlay = bridge === undefined || bridge.device === index;
@@ -121,9 +127,45 @@ export async function setUpUdpReplies(
       ? []
       : [{ address: address6, subnet: parseIpCidr(network.subnet6) }]),
   ];
-  const rules = udpReplies((await requireLink(name, netnsPath)).index, families);
+  const { index } = await requireLink(name, netnsPath);
   const table = `table inet ${replyTableOf(address)}`;
-  await runNft(netnsPath, `add ${table}\nflush ${table}\n${table} {\n${rules}}\n`);
+  await loadUdpReplies(
+    netnsPath,
+    { index, families, routingTable: answerTableOf(name) },
+    (rules) => `add ${table}\nflush ${table}\n${table} {\n${rules}}\n`,
+  );
+}
+
+/** Interface through which a container replies to UDP clients. */
+interface ReplyingInterface {
+  readonly index: number;
+  readonly families: readonly { readonly address: Ip; readonly subnet: IpCidr }[];
+  /** Routing table whose default route leads through the interface. */
+  readonly routingTable: number;
+}
+
+/** Runs the commands that `render` makes of an interface's {@link udpReplies}. */
+export async function loadUdpReplies(
+  netnsPath: string,
+  link: ReplyingInterface,
+  render: (rules: string) => string,
+): Promise<void> {
+  try {
+    await runNft(netnsPath, render(udpReplies(link, 'rewrite')));
+  } catch (error) {
+    if (!isForbiddenRule(error)) throw error;
+    // These routing rules need no removal: only the interface's nftables rules set the mark.
+    const table = link.routingTable;
+    const marked = { mark: { value: table, mask: 0xffff_ffff }, table, priority: ANSWER_TABLE - 2 };
+    for (const { address } of link.families) {
+      await addRule({ ...marked, family: familyOf(address) }, netnsPath).catch(ignoring('EEXIST'));
+    }
+    await runNft(netnsPath, render(udpReplies(link, 'translate')));
+  }
+}
+
+function answerTableOf(device: string): number {
+  return ANSWER_TABLE + Number(/\d+$/.exec(device)?.[0] ?? 0);
 }
 
 function replyTableOf(address: Ipv4): string {
@@ -230,32 +272,41 @@ const NOT_OURS = `meta mark != 0x${ENGINE_RESOLVER_MARK.toString(16)}`;
  * a bound address takes its source address from the default route, which may belong to another
  * network. The rules correct that address, and the routing rules then select the interface.
  *
- * @param index - Index of the interface in the container.
+ * @param method - `translate` is for a namespace whose rules must not write to packets. It routes a
+ *   reply by a mark, and corrects it with NAT. That needs a conntrack zone of its own, because the
+ *   request's connection already has the resulting addresses and ports.
  */
-export function udpReplies(
-  index: number,
-  families: readonly { readonly address: Ip; readonly subnet: IpCidr }[],
+function udpReplies(
+  { index, families, routingTable: mark }: ReplyingInterface,
+  method: 'rewrite' | 'translate',
 ): string {
+  const zone = REPLY_ZONES.first + (index % REPLY_ZONES.count);
   const parts = families.map(({ address, subnet }) => {
     const [ip, type] = isIpv6(address) ? ['ip6', 'ipv6_addr'] : ['ip', 'ipv4_addr'];
     const name = `${ip}-clients`;
     const client = `@${name} { ${ip} saddr . udp sport . udp dport }`;
     const limits = `size ${CLIENTS_MAX}; flags dynamic,timeout; timeout ${CLIENT_TIMEOUT_SECONDS}s`;
+    const own = formatIp(address);
+    const correction =
+      method === 'rewrite' ? `set ${own}` : `!= ${own} ct zone set ${zone} meta mark set ${mark}`;
     return {
       set: `  set ${name} {\n    type ${type} . inet_service . inet_service; ${limits};\n  }\n`,
       arrivals: [
         `iif ${index} ${ip} saddr != ${formatIpCidr(subnet)} update ${client}`,
         `iif != ${index} delete ${client}`,
       ],
-      reply: `${ip} daddr . udp dport . udp sport @${name} ${ip} saddr set ${formatIp(address)}`,
+      reply: `${ip} daddr . udp dport . udp sport @${name} ${ip} saddr ${correction}`,
+      snat: `ct zone ${zone} snat ${ip} to ${own}`,
     };
   });
   const arrivals = parts.flatMap((part) => part.arrivals);
   const replies = parts.map((part) => part.reply);
+  const snat = parts.map((part) => part.snat);
   return [
     ...parts.map(({ set }) => set),
     baseChain('arrivals', 'filter hook prerouting priority -300', arrivals),
     baseChain('replies', 'route hook output priority -301', replies),
+    method === 'translate' ? baseChain('sources', 'nat hook postrouting priority 98', snat) : '',
   ].join('');
 }
 

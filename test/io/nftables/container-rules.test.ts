@@ -8,6 +8,7 @@ import {
   setUpContainer,
   setUpUdpReplies,
 } from '../../../src/io/nftables/container-rules.ts';
+import { runCommand } from '../../../src/io/process.ts';
 import { canMakeLab, Lab } from '../../support/lab/lab.ts';
 import { Lines } from '../../support/lab/lines.ts';
 
@@ -20,11 +21,28 @@ const ADDRESSES = {
   gateway6: parseIpv6('fd00:1::1'),
 };
 
-/** Creates a namespace with the interface `eth1`, as the engine leaves a container's namespace. */
-function containerOf(t: Test) {
+function newLab(t: Test): Lab {
   const lab = new Lab();
   t.teardown(() => lab.close());
+  return lab;
+}
+
+/** Does the same as {@link containerOf} in a user namespace, as with Docker's `userns-remap`. */
+async function remappedContainerOf(t: Test) {
+  const lab = newLab(t);
   const host = lab.addHost('box');
+  const holder = lab.spawn(host, ['unshare', '-Un', 'sh', '-c', 'echo $$; exec sleep 600']);
+  const pid = await new Lines(holder).next();
+  lab.ip([`link set eth0 netns ${pid}`], host);
+  await runCommand(['ip', 'netns', 'delete', host.netns]);
+  await runCommand(['ip', 'netns', 'attach', host.netns, `${pid}`]);
+  const addresses = [`${host.address}/24`, `${host.address6}/64 nodad`];
+  lab.ip(['link set eth0 up', ...addresses.map((one) => `address add dev eth0 ${one}`)], host);
+  return containerOf(t, lab, host);
+}
+
+/** Creates a namespace with the interface `eth1`, as the engine leaves a container's namespace. */
+function containerOf(t: Test, lab = newLab(t), host = lab.addHost('box')) {
   lab.ip(
     [
       'link add eth1 type veth peer name other',
@@ -101,7 +119,14 @@ test('a container replies through the gateway of its source address', options, a
 });
 
 test('an unbound UDP socket replies through the network of the request', options, async (t) => {
-  const { lab, host, path, run } = containerOf(t);
+  await t.test('as root', (t) => checkUdpReplies(t, containerOf(t)));
+  await t.test('in a user namespace', async (t) =>
+    checkUdpReplies(t, await remappedContainerOf(t)),
+  );
+});
+
+async function checkUdpReplies(t: Test, container: ReturnType<typeof containerOf>): Promise<void> {
+  const { lab, host, path, run } = container;
   const router = lab.addHost('router');
   const defaults = [router.address, router.address6].map((via) => `route add default via ${via}`);
   lab.ip([`link set other netns ${router.netns}`, ...defaults], host);
@@ -111,6 +136,8 @@ test('an unbound UDP socket replies through the network of the request', options
   const network = { subnet: '10.0.1.0/24', subnet6: 'fd00:1::/64' };
   await setUpContainer(path, link);
   await setUpUdpReplies(path, link, network);
+  const onlyOverlay = 'type filter hook prerouting priority 0; iifname eth0 udp sport 7 drop;';
+  await lab.exec(router, ['nft', `table inet test { chain in { ${onlyOverlay} }; }`]);
   const echo = `const socket = dgram.createSocket('udp6').bind(7, () => console.log('ready'));
     socket.on('message', (message, { port, address }) => socket.send(message, port, address));`;
   await new Lines(lab.spawn(host, [process.execPath, '-e', echo])).until(/^ready$/);
@@ -119,15 +146,20 @@ test('an unbound UDP socket replies through the network of the request', options
     ['udp6', '2001:db8::1', 'fd00:1::5'],
   ]) {
     const ask = `const socket = dgram.createSocket('${type}').bind(0, '${client}');
-      socket.on('message', (_, { address }) => socket.close(() => console.log(address)));
-      socket.send('hello', 7, '${server}');`;
-    t.equal((await lab.exec(router, [process.execPath, '-e', ask])).stdout, `${server}\n`);
+      socket.on('message', (message, { address, port }) => {
+        console.log(address, port);
+        if (message.length === 1) socket.send('22', 7, '${server}');
+        else socket.close();
+      });
+      socket.send('1', 7, '${server}');`;
+    const { stdout } = await lab.exec(router, [process.execPath, '-e', ask]);
+    t.equal(stdout, `${server} 7\n`.repeat(2));
   }
   await setUpUdpReplies(path, link, network);
   t.match(await run('nft list ruleset'), /elements = \{ 192\.0\.2\.1 /, 'the clients stay known');
   await clearContainer(path, ADDRESSES);
   t.equal(await run('nft list ruleset'), '');
-});
+}
 
 test('a DNS redirection adds routes only to resolvers that have none', options, async (t) => {
   const { path, run } = containerOf(t);

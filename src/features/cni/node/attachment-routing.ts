@@ -9,6 +9,7 @@ import {
   ANSWER_TABLE,
   acceptClients,
   enableLoopback,
+  loadUdpReplies,
   runNft,
 } from '../../../io/nftables/container-rules.ts';
 import { renderTableRemoval } from '../../../io/nftables/nft-syntax.ts';
@@ -77,7 +78,9 @@ export async function addRouting(netnsPath: string, routing: AttachmentRouting):
       netnsPath,
     );
   }
-  await runNft(netnsPath, renderAttachmentRuleset({ ...routing, zone: number }));
+  await loadUdpReplies(netnsPath, { index, families, routingTable: number }, (replies) =>
+    renderAttachmentRuleset({ ...routing, zone: number }, replies),
+  );
 }
 
 /** Removes the rules of {@link addRouting} that exist. The routes vanish with their interface. */
