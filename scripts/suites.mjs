@@ -65,7 +65,7 @@ const SLOW_FILES = [
   'io/http/{connection-limit,http-proxy,persistent-connections,unauthenticated-clients}',
   'io/linux/{control-groups,datagram-fallback,datagram-queue,fast-path-host,interrupted-calls}',
   'io/linux/{linux-network,port-activity,service-readiness,sysctls-kernel}',
-  'io/nftables/container-rules',
+  'io/nftables/{bridge-client-rules,container-rules}',
   'io/pki/{certificate-thread,certificates,tls}',
   'io/routing/conntrack',
   'kubernetes/manifests',

@@ -1,11 +1,13 @@
 // nftables rules for containers that call a published port through a bridge of their own host.
 
 import { GATEWAY_BRIDGE_CLIENT } from '../../core/net/client-stand-in.ts';
-import { baseChain, chain, renderTable } from './nft-syntax.ts';
+import { baseChain, chain, LITERAL_NAME, renderTable } from './nft-syntax.ts';
 
 /** Name of the table of {@link renderBridgeReplies}. */
 export const BRIDGE_REPLIES_TABLE = 'weft-docker';
 
+/** Names that Docker makes up. As a pattern, they match a new bridge before the engine reports it. */
+const UNNAMED_BRIDGES = '"br-*"';
 /** Bit of the packet mark that exists only while a packet passes the chains of priority `raw`. */
 const HIDDEN_MARK = 0x1000_0000;
 /** Changes of a destination address that undo themselves. */
@@ -32,15 +34,20 @@ export function renderClientBindings(hasIpv6: boolean): string[] {
  * Renders the table that takes replies to a container past Docker's raw table. Since version 28,
  * Docker drops a packet to a container's address there, unless the packet comes from the bridge.
  * No table can undo a drop, so the replies have another destination while they pass that table.
+ *
+ * @param bridges - Names that the engine's networks give their bridges.
  */
-export function renderBridgeReplies(device: string): string {
+export function renderBridgeReplies(device: string, bridges: readonly string[]): string {
+  const names = bridges.filter((name) => LITERAL_NAME.test(name)).map((name) => `"${name}"`);
+  // Each rule looks up a route, so all names share one. Before nft 1.0.3, a set takes no pattern.
+  const matches = [...(names.length > 0 ? [`{ ${names.join(', ')} }`] : []), UNNAMED_BRIDGES];
   const isHidden = `meta mark & ${HIDDEN_MARK} != 0`;
   const flip = [`meta mark set meta mark ^ ${HIDDEN_MARK}`, ...FLIPS];
   return renderTable(BRIDGE_REPLIES_TABLE, [
     chain('flip', flip),
     baseChain('before-raw', 'filter hook prerouting priority -301', [
       `iifname != "${device}" accept`,
-      ...['docker0', 'br-*'].map((name) => `fib daddr oifname "${name}" goto flip`),
+      ...matches.map((match) => `fib daddr oifname ${match} goto flip`),
     ]),
     baseChain('after-raw', 'filter hook prerouting priority -299', [
       `${isHidden} iifname "${device}" goto flip`,

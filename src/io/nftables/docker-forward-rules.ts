@@ -7,10 +7,13 @@ import { type RunCommand, runCommand } from '../process.ts';
 import { BRIDGE_REPLIES_TABLE, renderBridgeReplies } from './bridge-client-rules.ts';
 import { readNftRules } from './nft-reader.ts';
 import { NftTable } from './nft-table.ts';
+import { isForbiddenRule } from './packet-writes.ts';
 
 /** Name of Docker's chain for the operator's rules (moby, libnetwork/firewall_linux.go). */
 const DOCKER_USER = 'DOCKER-USER';
 const FORWARD = 'FORWARD';
+/** Bridge of an engine that this agent cannot ask. */
+const DEFAULT_BRIDGE = 'docker0';
 const DIRECTIONS = ['-i', '-o'];
 /**
  * Firewall programs that Docker uses, with the nftables family of each. Using the same programs
@@ -45,9 +48,16 @@ const FAMILIES = {
 
 type Family = keyof typeof FAMILIES;
 
+export interface DockerForwardDeps {
+  /** Returns the names that the engine last reported for its bridges. Undefined if none has. */
+  readonly engineBridges: () => readonly string[] | undefined;
+  readonly run?: RunCommand;
+}
+
 /**
- * Rules that exempt one interface from Docker's drop policy. The rules stay at the end of the chain
- * `FORWARD`, where they override no other rule. A table of weft lets replies reach Docker's bridges.
+ * Rules that exempt one interface from the drop policy of Docker's backend for iptables. The rules
+ * stay at the end of the chain `FORWARD`, where they override no other rule. The backend for
+ * nftables has no such policy. With both, a table of weft lets replies reach Docker's bridges.
  */
 export class DockerForwardRules {
   readonly #device: string;
@@ -55,12 +65,19 @@ export class DockerForwardRules {
   /** Rules of released agents, which preceded the operator's rules. */
   readonly #outdated: readonly string[];
   readonly #run: RunCommand;
+  readonly #engineBridges: DockerForwardDeps['engineBridges'];
   readonly #replies: NftTable;
+  /** Ruleset that this agent last loaded into that table. */
+  #loaded: string | undefined;
   /** Two changes at once would delete each other's rules. */
   readonly #changes = new Serial();
 
   /** The rules accept the forwarded packets of `device`. `file` is the input file for `nft`. */
-  constructor(device: string, file: string, run: RunCommand = runCommand) {
+  constructor(
+    { engineBridges, run = runCommand }: DockerForwardDeps,
+    { device, file }: { readonly device: string; readonly file: string },
+  ) {
+    this.#engineBridges = engineBridges;
     this.#device = device;
     // The comment tells weft's rules from equal rules of the operator.
     this.#rules = DIRECTIONS.map(
@@ -100,9 +117,30 @@ export class DockerForwardRules {
       if (own.length === 0) await this.#apply(program, '-D', this.#outdatedIn(known));
       passed.push(`${family} filter FORWARD`);
     }
-    if (passed.length > 0) await this.#replies.load(renderBridgeReplies(this.#device));
-    else if (await this.#replies.difference([])) await this.#replies.remove();
+    await this.#passReplies(passed.length > 0);
     return passed;
+  }
+
+  async #passReplies(hasDockerChain: boolean): Promise<void> {
+    const reported = this.#engineBridges();
+    const isDamaged = (await this.#replies.difference([])) !== undefined;
+    // Until the engine answers, the previous agent's table knows its bridges best.
+    if (reported === undefined && !isDamaged && (await this.#replies.adopt())) return;
+    const bridges = reported ?? (hasDockerChain ? [DEFAULT_BRIDGE] : undefined);
+    if (bridges === undefined) {
+      this.#loaded = undefined;
+      if (isDamaged) await this.#replies.remove();
+      return;
+    }
+    const ruleset = renderBridgeReplies(this.#device, bridges);
+    if (ruleset === this.#loaded && !isDamaged) return;
+    try {
+      await this.#replies.load(ruleset);
+    } catch (error) {
+      // Only the clients on bridges depend on the table. The doctor reports their loss.
+      if (!isForbiddenRule(error)) throw error;
+    }
+    this.#loaded = ruleset;
   }
 
   /** Reports each `FORWARD` chain of Docker that does not end with the rules. Runs no iptables. */
@@ -125,6 +163,7 @@ export class DockerForwardRules {
   /** Deletes the interface's accept rules. */
   async remove(): Promise<void> {
     await this.#changes.idle;
+    this.#loaded = undefined;
     await this.#replies.remove();
     for (const { program } of TOOLS) {
       const known = (await this.#list(program)) ?? [];
@@ -157,7 +196,7 @@ function commentOf(device: string): string {
 }
 
 /** Checks whether Docker has set up iptables for a family. Starts no process. */
-export async function hasDockerFirewall(family: Family): Promise<boolean> {
+export async function hasDockerIptables(family: Family): Promise<boolean> {
   return (await readDockerForward(family)) !== undefined;
 }
 

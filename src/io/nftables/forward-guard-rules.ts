@@ -1,6 +1,6 @@
 // nftables rules that keep a host from becoming a router when weft enables IP forwarding.
 
-import { baseChain, chain, renderTable } from './nft-syntax.ts';
+import { baseChain, chain, LITERAL_NAME, renderTable } from './nft-syntax.ts';
 
 export type IpFamily = 'ipv4' | 'ipv6';
 
@@ -21,8 +21,6 @@ const POD_INTERFACES = [
 const CONTAINER_INTERFACES = ['docker0', 'podman*', 'cni*', 'veth*'];
 /** Kinds of the devices of VPNs. WireGuard in user space has a TUN device. */
 const VPN_KINDS = ['wireguard', 'tun'];
-/** Pattern of the interface names that nft takes literally. It has no escape for a quote. */
-const LITERAL_NAME = /^[^"*\\]+$/;
 
 /**
  * Renders the table that drops the forwarded packets for which no program has asked.

@@ -2,6 +2,9 @@
 
 export const HEADING = '# Made by weft: edits are lost.\n';
 
+/** Pattern of the interface names that nft takes literally. It has no escape for a quote. */
+export const LITERAL_NAME: RegExp = /^[^"*\\]+$/;
+
 /** Renders an object of a table, such as `set gateways`. */
 export function block(head: string, lines: readonly string[]): string {
   return `  ${head} {\n${lines.map((line) => `    ${line}\n`).join('')}  }\n`;

@@ -43,6 +43,12 @@ export class NftTable {
     }
   }
 
+  /** Takes the kernel's table as the loaded one. Returns false if there is none. */
+  async adopt(): Promise<boolean> {
+    this.#structure = (await readNftTable('inet', this.name))?.structure;
+    return this.#structure !== undefined;
+  }
+
   /**
    * Changes set elements, through netlink if they are few. A refusal throws and changes nothing.
    * `untouched` lists weft's other tables, which then need no check for outside changes.

@@ -50,6 +50,8 @@ export interface HostInterfaceDeps {
   readonly scope: Scope;
   readonly nextPortId: () => number;
   readonly portHolders: PortHolders;
+  /** Returns the names that the engine last reported for its bridges. Undefined if none has. */
+  readonly engineBridges: () => readonly string[] | undefined;
   /** Receives each client that a restricted port refuses. */
   readonly refused: (client: RefusedClient) => void;
 }
@@ -127,7 +129,10 @@ export class HostInterface {
       rulesetFile: `${file}.guard`,
       recordFile: options.forwardingFile,
     });
-    this.#dockerRules = new DockerForwardRules(HOST_DEVICE, `${file}.docker`);
+    this.#dockerRules = new DockerForwardRules(deps, {
+      device: HOST_DEVICE,
+      file: `${file}.docker`,
+    });
     this.#rules = new PortRules({ ...deps, log: deps.scope.log, table: this.#table });
     this.#refusedClients = new RefusedClients({
       read: () => this.#table.refusedClients(),
@@ -335,7 +340,7 @@ export class HostInterface {
   async remove(): Promise<void> {
     await this.#table.remove();
     await this.#dockerRules.remove();
-    await this.#forwarding.release();
+    await this.#forwarding.release({ hasEngine: this.#deps.engineBridges() !== undefined });
     await this.removeInterface();
   }
 

@@ -4,7 +4,7 @@ import type { Log } from '../../core/capabilities.ts';
 import { readBootId } from '../../io/disk.ts';
 import { readJsonFile, removeFile, writeJsonFile } from '../../io/json-file.ts';
 import { readOwnSysctl, type Sysctls, writeSysctls } from '../../io/linux/sysctls.ts';
-import { hasDockerFirewall, hasLegacyTable } from '../../io/nftables/docker-forward-rules.ts';
+import { hasDockerIptables, hasLegacyTable } from '../../io/nftables/docker-forward-rules.ts';
 import { GUARD_TABLE, type IpFamily, renderGuard } from '../../io/nftables/forward-guard-rules.ts';
 import { readNftRules } from '../../io/nftables/nft-reader.ts';
 import { NftTable } from '../../io/nftables/nft-table.ts';
@@ -106,14 +106,15 @@ export class IpForwarding {
    * Disables the forwarding that weft has enabled. A family that another program may now need
    * keeps both its forwarding and its guard. Remove weft's other NAT rules first.
    *
+   * @param options.hasEngine - True if a Docker Engine has answered, whatever its firewall backend.
    * @throws {Error} if the kernel refuses a change
    */
-  async release(): Promise<void> {
+  async release({ hasEngine = false } = {}): Promise<void> {
     this.#record ??= await this.#recall();
     const kept: IpFamily[] = [];
     for (const family of this.#guarded()) {
       const undo = this.#record.enabled[family] ?? {};
-      if (FAMILIES[family].global in undo && !(await this.#isNeeded(family))) {
+      if (FAMILIES[family].global in undo && !(await this.#isNeeded(family, hasEngine))) {
         await writeSysctls(undo);
       } else kept.push(family);
     }
@@ -162,11 +163,11 @@ export class IpForwarding {
   }
 
   /** Checks for NAT rules, whose program may have found forwarding enabled and relies on it. */
-  async #isNeeded(family: IpFamily): Promise<boolean> {
+  async #isNeeded(family: IpFamily, hasEngine: boolean): Promise<boolean> {
     const { nft } = FAMILIES[family];
     const rules = await this.#run(['nft', `list ruleset ${nft}; list ruleset inet`]);
-    // Docker enables IPv4 forwarding only at its start, also if it has no NAT rule yet.
-    if (family === 'ipv4' && (await hasDockerFirewall(nft))) return true;
+    // Docker needs IPv4 forwarding also if it has no NAT rule yet, and may never enable it again.
+    if (family === 'ipv4' && (hasEngine || (await hasDockerIptables(nft)))) return true;
     return hasLegacyTable(nft, 'nat') || /(?<!status )\b(masquerade|snat|dnat)\b/i.test(rules);
   }
 
@@ -190,9 +191,12 @@ export class IpForwarding {
   }
 }
 
-/** Checks whether enabled forwarding is the operator's. Docker or an earlier agent may own it. */
+/**
+ * Checks whether enabled forwarding is the operator's. An earlier agent may own it, or Docker with
+ * iptables. Docker's backend for nftables never enables forwarding.
+ */
 async function isRouter(family: IpFamily): Promise<boolean> {
-  if (await hasDockerFirewall(FAMILIES[family].nft)) return false;
+  if (await hasDockerIptables(FAMILIES[family].nft)) return false;
   return (await readNftRules('inet', 'weft', 'forward')) === undefined;
 }
 

@@ -46,7 +46,7 @@ export interface PublishingIo {
   readonly resolvers: typeof hostResolverAddresses;
 }
 
-export interface PortPublisherDeps extends InterfaceDeps {
+export interface PortPublisherDeps extends Omit<InterfaceDeps, 'engineBridges'> {
   readonly host: PublishingIo;
   readonly known: Pick<AssignmentCache, 'networks' | 'services' | 'task' | 'current'>;
   readonly tables: Pick<NodeTables, 'define' | 'isBalancing'>;
@@ -97,6 +97,7 @@ export class PortPublisher implements HostPorts {
   /** Undefined until a manager assigns this node's address on the ingress network. */
   #hostInterface: Public<HostInterface> | undefined;
   #place: IngressPlace | undefined;
+  #engineBridges: readonly string[] | undefined;
   /** Last attempt to open the host interface. Never rejects. */
   #opened: Promise<void> = Promise.resolve();
   readonly #retries: Loop;
@@ -264,7 +265,8 @@ export class PortPublisher implements HostPorts {
       await this.endWatch();
       this.#hostInterface = undefined;
       await old?.removeInterface();
-      this.#hostInterface = await this.#deps.host.openHostInterface(this.#deps, {
+      const deps = { ...this.#deps, engineBridges: () => this.#engineBridges };
+      this.#hostInterface = await this.#deps.host.openHostInterface(deps, {
         ...this.#options,
         ...place,
       });
@@ -303,8 +305,9 @@ export class PortPublisher implements HostPorts {
     await this.#publishTaskPorts().catch((error: unknown) => scope.failed(STEP_NAME, error));
   }
 
-  /** Lets overlay traffic pass the firewall rules that Docker has just created. */
-  async passEngine(): Promise<void> {
+  /** Lets overlay traffic pass the firewall rules of an engine whose bridges have these names. */
+  async passEngine(bridges: readonly string[]): Promise<void> {
+    this.#engineBridges = bridges;
     await this.#hostInterface
       ?.passEngine()
       .catch((error: unknown) => this.#deps.scope.failed('firewall of the engine', error));

@@ -12,6 +12,8 @@ const ECHO = `const socket = require('node:dgram').createSocket('udp4').bind(7);
   socket.on('message', (bytes, { port, address }) => socket.send(bytes, port, address));
   require('node:net').createServer((one) => one.end(one.remoteAddress)).listen(8, '0.0.0.0');`;
 
+const BRIDGE_NAME = 'com.docker.network.bridge.name';
+
 const skip = !canMakeLab() && 'needs root';
 test('a new engine network loses no datagram', { skip, timeout: 300_000 }, async (t) => {
   const { lab, manager, hosts, client } = await borrowEngines(t);
@@ -52,11 +54,13 @@ test('a new engine network loses no datagram', { skip, timeout: 300_000 }, async
           script,
         ])
       ).stdout.split('\n');
-    for (const network of ['bridge', 'first']) {
+    await engine.docker(['network', 'create', '--opt', `${BRIDGE_NAME}=front0`, 'named']);
+    for (const network of ['bridge', 'first', 'named']) {
       const [own, seen] = await addressesOn(network);
       t.equal(seen, own, network);
     }
-    const name = 'com.docker.network.bridge.name=docker_gwbridge';
+    t.match((await lab.exec(host, ['nft', 'list table inet weft-docker'])).stdout, '"front0"');
+    const name = `${BRIDGE_NAME}=docker_gwbridge`;
     await engine.docker(['network', 'create', '--opt', name, 'docker_gwbridge']);
     t.equal((await addressesOn('docker_gwbridge'))[1], '192.0.0.8');
   });

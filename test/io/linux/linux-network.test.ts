@@ -47,6 +47,15 @@ async function newNetns(t: Test): Promise<string> {
   return name;
 }
 
+test('createNetns() lets the mapped groups ping in a user namespace', async (t) => {
+  const module = new URL('../../../src/io/linux/netns.ts', import.meta.url).href;
+  const create = `import('${module}').then((one) => one.createNetns('weft-a')).then(() => process.exit())`;
+  const script = `mount -t tmpfs run /run; "$0" -e "$1"
+    nsenter --net=/run/netns/weft-a cat /proc/sys/net/ipv4/ping_group_range`;
+  const unshare = ['unshare', '--map-root-user', '--mount', '--net'];
+  t.equal(await runCommand([...unshare, 'sh', '-ec', script, process.execPath, create]), '0\t0\n');
+});
+
 test('createNetns() and deleteNetns() are idempotent and handle stale files', async (t) => {
   const prefix = newPrefix(t);
   const name = `${prefix}a`;
@@ -456,7 +465,10 @@ async function seesMissingRules(t: Test, variant: string, family: string): Promi
   if (!works) return void t.plan(0, `this kernel has no ${tool}-${variant}`);
   const directory = await mkdtemp(join(tmpdir(), 'weft-test-'));
   t.teardown(() => rm(directory, { recursive: true, force: true }));
-  const chain = new DockerForwardRules('weft0', join(directory, 'docker.nft'), run);
+  const chain = new DockerForwardRules(
+    { run, engineBridges: () => undefined },
+    { device: 'weft0', file: join(directory, 'docker.nft') },
+  );
   t.same(await chain.missing(), [], 'a host without an engine');
   await run([tool, '-N', 'DOCKER-USER']);
   const iptables = (words: string) => run([tool, ...words.split(' ')]);

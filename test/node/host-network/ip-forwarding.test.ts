@@ -74,6 +74,9 @@ test('a host that was no router does not become one', { skip }, async (t) => {
   await agent().release();
   t.equal(await sh(settings), before, 'a cleanup restores the settings');
   t.throws(() => rmSync(recordFile), { code: 'ENOENT' });
+  await agent().enable();
+  await agent().release({ hasEngine: true });
+  t.equal(await sh('sysctl -n net.ipv4.ip_forward'), '1\n', 'an engine without rules keeps IPv4');
 });
 
 test('the guard passes what an engine translates, and outlives weft', { skip }, async (t) => {

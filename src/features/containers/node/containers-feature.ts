@@ -22,6 +22,7 @@ export const CONTAINERS: Feature<DockerIntegration | undefined> = {
         return directory === undefined ? undefined : await work(`${directory}/ns/net`);
       },
       describe: (description) => docker.describe(description),
+      check: () => docker.check(),
       awaitsFacts: () => docker.awaitsFacts,
       volumes: () => docker.volumes.report,
       engineSpace: () => docker.disk.space(),

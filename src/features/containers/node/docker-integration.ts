@@ -5,6 +5,7 @@ import type { Scope } from '../../../core/scope.ts';
 import type { EngineInfo } from '../../../io/docker/engine-objects.ts';
 import type { HostEngine } from '../../../node/common/shared-deps.ts';
 import type { Node } from '../../../node/node.ts';
+import type { FailedCheck } from '../../../protocol/messages/doctor-examination.ts';
 import type { NodeDescription, ServiceAssignment } from '../../../protocol/session-protocol.ts';
 import type { DockerRuntime } from '../../../runtime/docker/docker-runtime.ts';
 import { VolumeJournal } from '../../../runtime/docker/volume-journal.ts';
@@ -13,6 +14,7 @@ import { ContainerDiscovery } from './container-discovery.ts';
 import { ContainerNetworks } from './container-networks.ts';
 import { dockerRuntime } from './container-tasks.ts';
 import { DeviceWatch } from './device-watch.ts';
+import { checkBridgeClients, followBridges } from './engine-bridges.ts';
 import { EngineDisk } from './engine-disk.ts';
 import { ToolSocket } from './tool-socket.ts';
 
@@ -32,6 +34,7 @@ export class DockerIntegration {
   readonly #scope: Scope;
   readonly #facts: EngineFacts;
   readonly #devices: DeviceWatch;
+  readonly #unfollowBridges: () => Promise<void>;
   /** Local Docker networks that represent cluster networks. Undefined until {@link loadSaved}. */
   #networks: ContainerNetworks | undefined;
   #discovery: ContainerDiscovery | undefined;
@@ -40,7 +43,7 @@ export class DockerIntegration {
     const onChanged = (): void => node.session.descriptionChanged();
     const onConnected = async (): Promise<void> => {
       this.disk.locate(this.#facts.info?.dataDirectory);
-      await Promise.all([this.#toolSocket.prepare(), node.publishedPorts.passEngine()]);
+      await this.#toolSocket.prepare();
     };
     const withDevices = new Selection<ServiceAssignment>(({ devices }) => devices !== undefined);
     const services = () => withDevices.of(node.known.services);
@@ -52,6 +55,8 @@ export class DockerIntegration {
       new ToolSocket(node, scope, engine.sockets, () => this.#facts.info),
     );
     this.#facts = scope.own(new EngineFacts(engine, { onChanged, onConnected }));
+    this.#unfollowBridges = followBridges(engine, (names) => node.publishedPorts.passEngine(names));
+    scope.defer(this.#unfollowBridges);
     const { stateDir, identity } = node.options;
     const journal = { path: `${stateDir}/volumes.json`, clusterId: identity.clusterId };
     this.volumes = new VolumeJournal({ scope, onChanged }, journal);
@@ -84,6 +89,10 @@ export class DockerIntegration {
 
   describe(node: NodeDescription): NodeDescription {
     return this.#devices.describe(this.#facts.describe(node));
+  }
+
+  check(): Promise<readonly FailedCheck[]> {
+    return checkBridgeClients(this.#facts.info);
   }
 
   async open(): Promise<void> {
@@ -119,6 +128,7 @@ export class DockerIntegration {
 
   /** Removes the overlay interfaces of all containers other than tasks, and the tool socket. */
   async remove(): Promise<void> {
+    await this.#unfollowBridges();
     await this.#discovery?.remove();
     if (this.#facts.info !== undefined) await this.#networks?.overlays.sweep([]);
     await this.#networks?.remove();

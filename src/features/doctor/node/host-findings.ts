@@ -41,6 +41,7 @@ const LOCAL_COMMANDS: ReadonlyMap<string, string> = new Map([
   ['shutting-down', 'systemctl restart weft'],
   ['sick-engine', 'systemctl restart containerd docker'],
   ['sick-engine-disk', 'docker system df'],
+  ['bridge-clients', 'cat /proc/self/uid_map'],
   ['sick-disk', 'dmesg --level=err,warn'],
 ]);
 
