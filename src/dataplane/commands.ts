@@ -8,6 +8,7 @@ import type { MeshService } from '../routing-mesh/service-table.ts';
 import type { Release } from '../routing-mesh/verdict.ts';
 import type { CaptureFilter } from './capture/capture-hooks.ts';
 import type { RecorderPlace } from './capture/capture-memory.ts';
+import type { TunnelOffload } from './fast-path/bpf/probe-frame.ts';
 import type { EntryPlace } from './fast-path/entry-maps.ts';
 import type { HoldEvent } from './held-syns.ts';
 import type { MembershipEvent, MulticastCommand } from './multicast/multicast-commands.ts';
@@ -153,6 +154,8 @@ export type DataPlaneCommand =
         readonly via: 'program' | 'socket';
         /** Outer source port of the BPF program, from 49152 to 65535. */
         readonly sourcePort?: number | undefined;
+        /** Offload that a probe through the program must use. `sizeBytes` is that of a segment. */
+        readonly offload?: TunnelOffload | undefined;
       };
     }
   /** Changes the traffic rules, also for open flows. */

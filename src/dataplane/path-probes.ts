@@ -3,6 +3,7 @@ import { type Ip, isIpv6 } from '../core/net/ip.ts';
 import { TokenBucket } from '../core/token-bucket.ts';
 import type { Arena } from '../io/linux/arena.ts';
 import { DatagramQueue, type Destination } from '../io/linux/datagram-queue.ts';
+import { VNET_HEADER_BYTES } from '../io/linux/tap.ts';
 import { kernelPathMtu } from '../io/linux/udp-socket.ts';
 import { LINUX_SOCKETS, type SenderOptions } from '../io/linux/vxlan-socket.ts';
 import { VXLAN_HEADER_BYTES, writeVxlanHeader } from '../vxlan/header.ts';
@@ -22,6 +23,8 @@ import {
   PROBE_VNI,
   writeProbeFrame,
 } from './fast-path/bpf/probe-frame.ts';
+import { writeOffloadProbe } from './fast-path/offload-probe.ts';
+import { writePlain } from './offload.ts';
 import type { Peer, Peers } from './peers.ts';
 
 /** Rate limit for replies. Allows for more than a thousand peers that search at once. */
@@ -44,7 +47,7 @@ export interface PathProbesDeps extends Pick<SenderOptions, 'calls' | 'sockets'>
   readonly post: (event: PathEvent) => void;
 }
 
-/** Sender of a probe frame through the BPF program of the fast path. */
+/** Sender of a probe frame, with its virtio-net header, through the BPF program of the fast path. */
 export interface ProgramSender {
   readonly sendProbe: (to: Destination, sourcePort: number, frame: number, bytes: number) => void;
 }
@@ -91,18 +94,23 @@ export class PathProbes {
   #sendToFastPath(to: Destination, command: ProbeCommand): void {
     const { view } = this.#deps.arena;
     const frame = this.#buffer;
+    const { via, sourcePort = 0, offload } = command.fastPath ?? {};
+    const place = { header: frame - VNET_HEADER_BYTES, start: frame };
+    if (offload !== undefined) {
+      const bytes = writeOffloadProbe(view, place, offload, command.sizeBytes - VXLAN_HEADER_BYTES);
+      const probe = { ...command, sizeBytes: PROBE_HEADER_BYTES, sentUs: nowUs() };
+      writeProbe(view, frame + bytes - PROBE_HEADER_BYTES, probe);
+      this.fastPath?.sendProbe(to, sourcePort, frame, bytes);
+      return;
+    }
     const headerBytes = PROBE_FRAME_HEADER_BYTES;
     const room = command.sizeBytes - VXLAN_HEADER_BYTES - headerBytes;
     const sizeBytes = Math.max(PROBE_HEADER_BYTES, room);
     writeProbeFrame(view, frame, sizeBytes);
     writeProbe(view, frame + headerBytes, { ...command, sizeBytes, sentUs: nowUs() });
-    if (command.fastPath?.via === 'program') {
-      this.fastPath?.sendProbe(
-        to,
-        command.fastPath.sourcePort ?? 0,
-        frame,
-        headerBytes + sizeBytes,
-      );
+    if (via === 'program') {
+      writePlain(view, place.header);
+      this.fastPath?.sendProbe(to, sourcePort, frame, headerBytes + sizeBytes);
       return;
     }
     const start = frame - VXLAN_HEADER_BYTES;

@@ -6,13 +6,16 @@ import type { WeftStatus } from './messages/status-messages.ts';
 
 export type StatusFacts = Loose<WeftStatus>;
 
-/** Advice for a blocked fast path port, by the likely place of the loss. */
+/** Advice for a blocked fast path port, by the failing offload or else the likely place of the loss. */
 export const BLOCKED_ADVICE: Readonly<Record<string, string>> = {
   path: "open the port in the peer's firewall and in the network between the hosts",
   'some-paths':
     'check the filters and the MTU of each equal path (ECMP, bond): only some source ports pass',
   output: "open the port in this host's output firewall",
   program: "check this host's routes: the BPF program's packets do not arrive",
+  checksum: "turn off the checksum offload of this host's network card: TCP in tunnels is lost",
+  segmentation:
+    "turn off the tunnel segmentation offload of this host's network card: large TCP writes are lost",
 };
 
 /** Patterns of the commands of {@link statusFindings}. */
@@ -121,7 +124,10 @@ function hostFindings(status: StatusFacts, node: string): Finding[] {
 function blockedPortFindings({ paths = [], peers = [] }: StatusFacts, node: string): Finding[] {
   const names = new Map(peers.map(({ id, name }) => [id, name]));
   const blocked = paths.filter(({ fastPath }) => fastPath?.state === 'blocked');
-  const places = Map.groupBy(blocked, ({ fastPath }) => fastPath?.blockedAt ?? 'path');
+  const places = Map.groupBy(
+    blocked,
+    ({ fastPath }) => fastPath?.offload ?? fastPath?.blockedAt ?? 'path',
+  );
   return Array.from(places, ([place, group]) => {
     const targets = group.map((path) => names.get(path.node) ?? path.node).join(', ');
     const port = `${group[0]?.fastPath?.port}/udp`;

@@ -232,7 +232,7 @@ function blockedPortsSection({ paths = [], peers = [] }: AgentStatus): string {
   const rows = paths.flatMap(({ node = '', address = '', fastPath }) => {
     if (fastPath?.state !== 'blocked') return [];
     const peer = known.get(node);
-    const advice = BLOCKED_ADVICE[fastPath.blockedAt ?? ''] ?? '';
+    const advice = BLOCKED_ADVICE[fastPath.offload ?? fastPath.blockedAt ?? ''] ?? '';
     return [[peer?.name ?? node, peer?.address ?? address, `${fastPath.port}/udp`, advice]];
   });
   if (rows.length === 0) return '';

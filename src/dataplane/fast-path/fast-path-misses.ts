@@ -5,7 +5,7 @@ import { readAt } from '../../io/linux/ffi.ts';
 import { VNET_HEADER_BYTES } from '../../io/linux/tap.ts';
 import { clampMss } from '../../routing-mesh/mss-clamp.ts';
 import { VXLAN_HEADER_BYTES } from '../../vxlan/header.ts';
-import { isProbe } from '../../vxlan/path-probe.ts';
+import { isProbe, PROBE_HEADER_BYTES } from '../../vxlan/path-probe.ts';
 import { type CaptureHooks, CROSSING_PEER_IN } from '../capture/capture-hooks.ts';
 import { type Counters, dropIndex, trafficIndex } from '../counters.ts';
 import type { Ingress } from '../ingress.ts';
@@ -18,6 +18,7 @@ import type { Switch } from '../switch.ts';
 import { LAYOUT } from './bpf/bytecode.ts';
 import { PROBE_FRAME_HEADER_BYTES, PROBE_VNI } from './bpf/probe-frame.ts';
 import type { FastPathFlows } from './fast-path-flows.ts';
+import { isIntact, isOffloadProbe } from './offload-probe.ts';
 
 /** Size of the headers that the kernel and the BPF program put in front of a frame. */
 const MISS_HEADROOM_BYTES: number = VNET_HEADER_BYTES + LAYOUT.missBytes;
@@ -80,7 +81,12 @@ export class FastPathMisses {
     const probe = frame + PROBE_FRAME_HEADER_BYTES;
     const probeBytes = length - PROBE_FRAME_HEADER_BYTES;
     if (length <= 0) counters.drop(RUNT);
-    else if (vni === PROBE_VNI && isProbe(arena.view, probe, probeBytes)) {
+    else if (vni === PROBE_VNI && isOffloadProbe(arena.view, frame, length)) {
+      readOffload(arena.view, start, this.#offload);
+      if (peer?.isKnown === true && isIntact(arena.view, frame, length, this.#offload)) {
+        probes.receive(peer, frame + length - PROBE_HEADER_BYTES, PROBE_HEADER_BYTES, nowMs);
+      }
+    } else if (vni === PROBE_VNI && isProbe(arena.view, probe, probeBytes)) {
       if (peer?.isKnown === true) probes.receive(peer, probe, probeBytes, nowMs);
     } else if (peer?.isKnown !== true) counters.drop(UNKNOWN_VTEP);
     else {

@@ -1,10 +1,10 @@
+import { PROTO_TCP, PROTO_UDP } from '../../core/net/packet.ts';
 import type { Destination } from '../../io/linux/datagram-queue.ts';
 import type { Epoll } from '../../io/linux/epoll.ts';
 import { EAGAIN, errno, writeAt } from '../../io/linux/ffi.ts';
 import { VNET_HEADER_BYTES } from '../../io/linux/tap.ts';
 import type { Mesh } from '../../routing-mesh/mesh.ts';
 import type { MissTap, ThreadPlace } from '../commands.ts';
-import { writePlain } from '../offload.ts';
 import { type QueueShare, shareOfPort } from '../port.ts';
 import { probeEntry, steerProbe } from './bpf/probe-frame.ts';
 import type { TableChanges } from './bpf/table-changes.ts';
@@ -12,6 +12,7 @@ import { type EntryPlace, joinEntries } from './entry-maps.ts';
 import { FastPathEntries } from './fast-path-entries.ts';
 import { FastPathFlows } from './fast-path-flows.ts';
 import { FastPathMisses, type FastPathMissesDeps } from './fast-path-misses.ts';
+import { isOffloadProbe } from './offload-probe.ts';
 
 /** Maximum consecutive reads of misses before the packet loop serves other descriptors. */
 const MISSES_PER_TURN = 64;
@@ -37,7 +38,8 @@ export class ThreadFastPath {
   readonly #deps: ThreadFastPathDeps;
   readonly #options: ThreadFastPathOptions;
   readonly #misses: FastPathMisses;
-  readonly #probe = probeEntry();
+  readonly #udpProbe = probeEntry(PROTO_UDP);
+  readonly #tcpProbe = probeEntry(PROTO_TCP);
   /** This thread's queues of the TAP of the misses. */
   #tap: (QueueShare & { readonly ifindex: number }) | undefined;
   #isServing = false;
@@ -121,20 +123,20 @@ export class ThreadFastPath {
   /**
    * Sends a probe frame to a VTEP through the program that sends the tasks' packets.
    *
-   * @param frame - Arena offset of the frame, behind headroom for a virtio-net header.
+   * @param frame - Arena offset of the frame, behind its virtio-net header.
    */
   sendProbe(to: Destination, sourcePort: number, frame: number, bytes: number): void {
     const { arena } = this.#deps;
     const tap = this.#tap;
     if (tap === undefined) return;
-    this.#probe.from.ifindex = tap.ifindex;
-    this.#probe.to.vtep.copy(to.words);
-    this.#probe.vtepPort = to.port;
-    steerProbe(arena.view, frame, this.#probe, sourcePort);
+    const entry = isOffloadProbe(arena.view, frame, bytes) ? this.#tcpProbe : this.#udpProbe;
+    entry.from.ifindex = tap.ifindex;
+    entry.to.vtep.copy(to.words);
+    entry.vtepPort = to.port;
+    steerProbe(arena.view, frame, entry, sourcePort);
     const start = frame - VNET_HEADER_BYTES;
-    writePlain(arena.view, start);
     // The kernel runs the program within the write.
-    this.entries.withEntry(this.#probe, () => {
+    this.entries.withEntry(entry, () => {
       writeAt(tap.fd, arena.base + start, VNET_HEADER_BYTES + bytes);
     });
   }

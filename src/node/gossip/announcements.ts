@@ -39,6 +39,8 @@ export interface VtepRecord {
   readonly awaitsParts?: true;
   /** Set if the node resends a returned datagram with another source port. Older agents drop it. */
   readonly changesUdpPorts?: true;
+  /** Set if the fast path port answers the probes of offloads. Older agents drop them. */
+  readonly answersOffloadProbes?: true;
 }
 
 /** State of a backend. Only an `active` one gets new flows; a `draining` one keeps open flows. */
@@ -94,6 +96,7 @@ const vtepSchema = z.object({
   fastPathPort: portSchema.optional().catch(undefined),
   awaitsParts: z.literal(true).optional().catch(undefined),
   changesUdpPorts: z.literal(true).optional().catch(undefined),
+  answersOffloadProbes: z.literal(true).optional().catch(undefined),
 });
 const endpointSchema = z.object({
   networkId: z.string(),
@@ -141,6 +144,7 @@ export function readVtepRecord(value: Json): VtepRecord | undefined {
     ...(fastPathPort === undefined ? {} : { fastPathPort }),
     ...(awaitsParts && { awaitsParts }),
     ...(changesUdpPorts && { changesUdpPorts }),
+    ...(parsed.data.answersOffloadProbes && { answersOffloadProbes: true as const }),
   }));
 }
 
@@ -181,6 +185,7 @@ export function writeVtepRecord(record: VtepRecord): Json {
     ...(fastPathPort === undefined ? {} : { fastPathPort }),
     ...(awaitsParts && { awaitsParts }),
     ...(changesUdpPorts && { changesUdpPorts }),
+    ...(record.answersOffloadProbes && { answersOffloadProbes: true }),
   };
 }
 

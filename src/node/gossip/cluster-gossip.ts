@@ -269,7 +269,8 @@ export class ClusterGossip {
   announceFastPathPort(fastPathPort: number | undefined): void {
     if (fastPathPort === this.#fastPathPort) return;
     this.#fastPathPort = fastPathPort;
-    const announced = fastPathPort === undefined ? {} : { fastPathPort };
+    const announced =
+      fastPathPort === undefined ? {} : { fastPathPort, answersOffloadProbes: true as const };
     this.announce(VTEP_KEY, writeVtepRecord({ ...this.#vtep, ...announced }));
   }
 

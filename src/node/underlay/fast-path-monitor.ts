@@ -7,6 +7,7 @@ import {
   PortProber,
   type PortState,
 } from '../../dataplane/fast-path/bpf/port-prober.ts';
+import type { TunnelOffload } from '../../dataplane/fast-path/bpf/probe-frame.ts';
 import { outerHeaderBytes } from '../../vxlan/overhead.ts';
 import type { PathMtu } from '../../vxlan/path-mtu.ts';
 import { PROBE_HEADER_BYTES } from '../../vxlan/path-probe.ts';
@@ -37,6 +38,8 @@ export interface AnnouncedPort {
   readonly node: string;
   readonly address: Ip;
   readonly port: number;
+  /** True if the peer answers the probes of offloads. */
+  readonly testsOffloads: boolean;
   /** Path MTU discovery of the peer, which supplies the size and the timeout of the probes. */
   readonly path: Pick<PathMtu, 'mtuBytes' | 'quality'>;
 }
@@ -47,10 +50,13 @@ export interface PeerFastPath {
   /** Fast path port of the peer. Absent in the states `off` and `unsupported`. */
   readonly port?: number;
   readonly blockedAt?: BlockedAt;
+  /** Offload without which the port would be open. */
+  readonly offload?: TunnelOffload;
 }
 
 interface Peer extends AnnouncedPort {
   readonly prober: PortProber;
+  testsOffloads: boolean;
   /** Number of datagrams sent to the peer as of the last reading. */
   sentDatagrams: number;
   busyUntilMs: number;
@@ -79,6 +85,7 @@ export class FastPathMonitor {
       ports.map((announced) => {
         const known = before.get(announced.address);
         const isSame = known?.port === announced.port && known.path === announced.path;
+        if (isSame) known.testsOffloads = announced.testsOffloads;
         return [announced.address, isSame ? known : this.#newPeer(announced)];
       }),
     );
@@ -109,8 +116,7 @@ export class FastPathMonitor {
   report(address: Ip): PeerFastPath | undefined {
     const peer = this.#peers.get(address);
     if (peer === undefined) return undefined;
-    const { state, blockedAt } = peer.prober;
-    return { state, port: peer.port, ...(blockedAt === undefined ? {} : { blockedAt }) };
+    return { state: peer.prober.state, port: peer.port, ...causeOf(peer.prober) };
   }
 
   #newPeer(announced: AnnouncedPort): Peer {
@@ -162,15 +168,15 @@ export class FastPathMonitor {
     const { prober, path, address: to, port } = peer;
     const before = prober.state;
     const fullBytes = path.mtuBytes - outerHeaderBytes(isIpv6(to));
-    const probes = prober.tick(nowMs, path.quality.timeoutMs);
-    const commands = probes.map(({ route, nonce, sourcePort, isFullSize }): DataPlaneCommand => {
+    const probes = prober.tick(nowMs, path.quality.timeoutMs, peer.testsOffloads);
+    const commands = probes.map(({ route, nonce, isFullSize, ...way }): DataPlaneCommand => {
       this.#sequence = (this.#sequence + 1) >>> 0;
       const sizeBytes = isFullSize ? fullBytes : PROBE_HEADER_BYTES;
-      const fastPath = route === 'pulse' ? {} : { fastPath: { port, via: route, sourcePort } };
+      const fastPath = route === 'pulse' ? {} : { fastPath: { port, via: route, ...way } };
       return { kind: 'probe', to, sequence: this.#sequence, nonce, sizeBytes, ...fastPath };
     });
     if (prober.state === 'blocked' && before !== 'blocked') {
-      const fields = { ...logFields(peer), blockedAt: prober.blockedAt };
+      const fields = { ...logFields(peer), ...causeOf(prober) };
       this.#deps.scope.log.warn(fields, 'fast path port is blocked: using the userspace path');
     }
     // Resend an open port with every round. The packet threads forget the port of a VTEP that is
@@ -210,6 +216,10 @@ export class FastPathMonitor {
 
 function isIdle({ prober, busyUntilMs }: Peer, nowMs: number): boolean {
   return prober.canWait && nowMs >= busyUntilMs;
+}
+
+function causeOf({ blockedAt, offload }: PortProber): Pick<PeerFastPath, 'blockedAt' | 'offload'> {
+  return { ...(blockedAt && { blockedAt }), ...(offload && { offload }) };
 }
 
 function portCommand({ address, port, prober }: Peer): DataPlaneCommand {

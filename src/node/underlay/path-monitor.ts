@@ -21,6 +21,7 @@ export interface Vtep extends PeerRoute {
   readonly port: number;
   /** Fast path port of the peer. Absent for older agents and for kernel VTEPs. */
   readonly fastPathPort?: number;
+  readonly answersOffloadProbes?: true;
 }
 
 export interface PathReport extends Vtep {
@@ -144,9 +145,13 @@ export class PathMonitor {
   #followFastPathPorts(): void {
     const paths = this.#usesFastPath ? [...this.#paths.values()] : [];
     this.#fastPaths.follow(
-      paths.flatMap(({ vtep: { node, address, fastPathPort: port, isEncrypted }, prober: path }) =>
-        port === undefined || isEncrypted ? [] : [{ node, address, port, path }],
-      ),
+      paths.flatMap(({ vtep, prober: path }) => {
+        const { node, address, fastPathPort: port, isEncrypted } = vtep;
+        const testsOffloads = vtep.answersOffloadProbes === true;
+        return port === undefined || isEncrypted
+          ? []
+          : [{ node, address, port, path, testsOffloads }];
+      }),
     );
   }
 

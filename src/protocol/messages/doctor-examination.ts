@@ -157,6 +157,8 @@ const fastPathSchema = lazyObject(() => ({
   state: z.enum(['open', 'blocked', 'program']),
   /** True if the port is blocked only for some source ports. */
   isPartial: flag.optional(),
+  /** Present if the program loses only the packets that need this offload of a network card. */
+  offload: z.enum(['checksum', 'segmentation']).optional(),
 }));
 
 /** Results of the tests from one node to a peer. */

@@ -118,8 +118,9 @@ const pathSchema = lazyObject(() => ({
       state: z.enum(['off', 'unsupported', 'probing', 'open', 'blocked']),
       port: integer.optional(),
       blockedAt: z.enum(['path', 'output', 'program', 'some-paths']).optional(),
+      offload: z.enum(['checksum', 'segmentation']).optional(),
     }),
-    "State of the peer's fast path port. `blockedAt` is the likely place of the loss.",
+    "State of the peer's fast path port. `blockedAt` is the likely place of the loss. `offload` is present if only the packets that need this offload of a network card are lost.",
   ),
 }));
 

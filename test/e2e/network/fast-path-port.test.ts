@@ -11,6 +11,16 @@ const randomBytes = seededBytes();
 const PORT = 4790;
 const LINE_BYTES = 8_000;
 
+/** Match of the tunnel packets that carry TCP over IPv4. */
+const INNER_TCP = '@th,312,8 6';
+/** Faults of a network card, as rules for those packets, and the features that avoid them. */
+const FAULTY_CARDS = [
+  // Changes the urgent pointer, so that the packets arrive with a wrong checksum.
+  ['checksum', '@th,544,16 set 1', 'tx-checksumming'],
+  // Loses the large segments.
+  ['segmentation', 'udp length > 1000 drop', 'tx-udp_tnl-segmentation'],
+] as const;
+
 interface Status {
   readonly paths: readonly { readonly fastPath: { state: string; blockedAt?: string } }[];
 }
@@ -142,6 +152,20 @@ test('a TCP connection survives while the fast path port is blocked and opened a
   await unblock(lab, receiver);
   await stream.until('open');
 
-  t.equal(sender.log.match(/fast path port is blocked/g)?.length, 4, 'each block is logged once');
+  // Without offloads, the sender's kernel finishes the packets, so the switch sees a wire's bytes.
+  await lab.exec(sender.host, ['ethtool', '-K', 'eth0', 'tx', 'off']);
+  for (const [offload, fault, feature] of FAULTY_CARDS) {
+    const rule = `ip saddr ${sender.host.address} udp dport ${PORT} ${INNER_TCP} ${fault}`;
+    const chain = `chain card { type filter hook forward priority 0; ${rule}; }`;
+    await lab.exec(`${lab.prefix}sw`, ['nft', `table bridge card { ${chain}; }`]);
+    await stream.until('blocked', 'program');
+    t.notOk(await takesFastPath(), `the sender leaves a port behind a faulty ${offload} offload`);
+    t.match((await sender.weft('status')).stdout, `${offload} offload of this host's network card`);
+    await sender.shows(new RegExp(`ethtool -K eth0 ${feature} off`), 'doctor');
+    await lab.exec(`${lab.prefix}sw`, ['nft', 'delete table bridge card']);
+    await stream.until('open');
+  }
+
+  t.equal(sender.log.match(/fast path port is blocked/g)?.length, 6, 'each block is logged once');
   t.notMatch(receiver.log, /fast path port is blocked/, 'the other direction stayed open');
 });

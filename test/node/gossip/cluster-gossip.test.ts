@@ -148,7 +148,13 @@ test('a peer learns when a node announces, changes and withdraws its fast path p
     await a.until(() => [...a.peers.view.vteps()][0]?.fastPathPort === fastPathPort);
     t.same(
       [...a.peers.view.vteps()],
-      [{ ...vtep, changesUdpPorts: true, ...(fastPathPort && { fastPathPort }) }],
+      [
+        {
+          ...vtep,
+          changesUdpPorts: true,
+          ...(fastPathPort && { fastPathPort, answersOffloadProbes: true }),
+        },
+      ],
     );
   }
 });

@@ -24,6 +24,7 @@ function vtep(index: number): Vtep {
 }
 
 const PEER = vtep(0);
+const CURRENT_PEER: Vtep = { ...PEER, answersOffloadProbes: true };
 
 /** Path monitor in virtual time, with an underlay whose faults apply to all peers. */
 class World {
@@ -35,6 +36,8 @@ class World {
   mtuBytes = 1500;
   /** Checks whether the path of a source port loses the packets of the BPF program. */
   isLost = (_sourcePort: number, _bytes: number): boolean => false;
+  /** Offloads whose probes are lost. */
+  faultyOffloads: readonly string[] = [];
   /** Probability that a probe is lost, and that its reply is lost. */
   lossRatio = 0;
   /** Peers that receive continuous traffic. */
@@ -116,6 +119,7 @@ class World {
       ...(fastPath && { port: fastPath.port }),
     });
     if (this.cut.includes(route) || bytes > this.mtuBytes) return;
+    if (this.faultyOffloads.includes(fastPath?.offload ?? '')) return;
     if (route === 'program' && this.isLost(fastPath?.sourcePort ?? 0, bytes)) return;
     if (this.#random.next() < this.lossRatio || this.#random.next() < this.lossRatio) return;
     const reply = { kind: 'probeReply', from: to, nonce, sizeBytes, rttUs: RTT_MS * 1000 } as const;
@@ -124,8 +128,8 @@ class World {
 }
 
 /** Creates a simulation with one peer that has an open port and traffic. */
-function busyWorld(): World {
-  const world = new World();
+function busyWorld(peer = CURRENT_PEER): World {
+  const world = new World([peer]);
   world.busy.add(PEER.address);
   world.run(5_000);
   return world;
@@ -219,6 +223,38 @@ for (const [fault, isLost] of [
     t.end();
   });
 }
+
+for (const faulty of [['checksum', 'segmentation'], ['segmentation']] as const) {
+  const [offload] = faulty;
+  test(`a port stays blocked while the ${offload} offload fails`, (t) => {
+    const world = busyWorld();
+    world.faultyOffloads = faulty;
+    world.run(2_000);
+    const blocked = { state: 'blocked', port: PORT, blockedAt: 'program', offload };
+    t.same([world.fastPath, world.ports.size], [blocked, 0]);
+    world.run(600_000);
+    t.same([world.fastPath, world.logged.length], [blocked, 1], 'the port never opened meanwhile');
+    world.faultyOffloads = [];
+    world.run(5_000);
+    t.same([world.fastPath, world.ports.size], [{ state: 'open', port: PORT }, 1]);
+    t.end();
+  });
+}
+
+test('an older peer, which drops the probes of offloads, keeps its port', (t) => {
+  const world = busyWorld(PEER);
+  world.faultyOffloads = ['checksum', 'segmentation'];
+  world.run(60_000);
+  world.faultyOffloads = [];
+  world.monitor.follow([CURRENT_PEER]);
+  t.equal(world.ports.size, 1, 'an upgrade does not close the port');
+  world.run(5_000);
+  world.faultyOffloads = ['checksum', 'segmentation'];
+  world.monitor.follow([PEER]);
+  world.run(60_000);
+  t.same([world.fastPath, world.logged], [{ state: 'open', port: PORT }, []], 'nor a rollback');
+  t.end();
+});
 
 test('a port stays blocked if all source ports of a round took the faulty path', (t) => {
   const world = busyWorld();

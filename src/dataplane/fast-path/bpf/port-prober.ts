@@ -1,5 +1,5 @@
 import type { Random } from '../../../core/capabilities.ts';
-import { drawSourcePorts } from './probe-frame.ts';
+import { drawSourcePorts, TUNNEL_OFFLOADS, type TunnelOffload } from './probe-frame.ts';
 
 /** Interval between the rounds to a peer whose port is open or not yet tested. */
 const ROUND_INTERVAL_MS = 1_000;
@@ -28,7 +28,7 @@ export type PortState = 'probing' | 'open' | 'blocked';
 /**
  * Likely place where the packets to a blocked port are lost:
  * - `output`: this host's output firewall, because only the probe from a socket is lost
- * - `program`: this host's BPF program, because only the program's probes are lost
+ * - `program`: this host's BPF program or network card, because only the program's probes are lost
  * - `path`: the underlay or the peer, because all fast probes are lost
  * - `some-paths`: one of several equal paths, because only some source ports are lost
  */
@@ -46,7 +46,9 @@ export interface PortProbe {
   readonly route: ProbeRoute;
   readonly nonce: bigint;
   /** Outer source port of a `program` probe. */
-  readonly sourcePort?: number;
+  readonly sourcePort?: number | undefined;
+  /** Offload of the network card that a `program` probe needs, as the tasks' TCP does. */
+  readonly offload?: TunnelOffload;
   /** True if the probe must have the size of the path MTU. Other probes have the minimum size. */
   readonly isFullSize: boolean;
 }
@@ -72,6 +74,7 @@ export class PortProber {
   readonly #random: Random;
   #state: PortState = 'probing';
   #blockedAt: BlockedAt | undefined;
+  #offload: TunnelOffload | undefined;
   #round: Round | undefined;
   /** Source ports of the latest round that was no retry. */
   #sourcePorts: readonly number[] = [];
@@ -95,6 +98,11 @@ export class PortProber {
     return this.#blockedAt;
   }
 
+  /** Offload that fails. Undefined unless the port is blocked for that reason alone. */
+  get offload(): TunnelOffload | undefined {
+    return this.#offload;
+  }
+
   /** Earliest time of the next call of {@link PortProber.tick}. */
   get dueMs(): number {
     return this.#dueMs;
@@ -116,11 +124,12 @@ export class PortProber {
    * Ends the current round, and returns the probes of the next round if that round is due.
    *
    * @param timeoutMs - Time within which the peer normally replies.
+   * @param testsOffloads - True if the peer answers the probes of offloads.
    */
-  tick(nowMs: number, timeoutMs: number): PortProbe[] {
+  tick(nowMs: number, timeoutMs: number, testsOffloads: boolean): PortProbe[] {
     if (nowMs < this.#dueMs) return [];
     if (this.#round !== undefined && this.#isMissing) this.#missed(this.#round);
-    return nowMs < this.#dueMs ? [] : this.#begin(nowMs, timeoutMs);
+    return nowMs < this.#dueMs ? [] : this.#begin(nowMs, timeoutMs, testsOffloads);
   }
 
   /** Processes a reply. Returns false if the current round does not wait for it. */
@@ -138,12 +147,12 @@ export class PortProber {
     return this.#round?.pending.has(this.#round.pulseNonce) === false;
   }
 
-  #begin(nowMs: number, timeoutMs: number): PortProbe[] {
+  #begin(nowMs: number, timeoutMs: number, testsOffloads: boolean): PortProbe[] {
     const isRetry = this.#misses > 0;
     // A retry repeats the lost probes. Another source port would test another path.
     const lost = isRetry ? this.#round?.pending.values() : undefined;
     const fast = Array.from(lost ?? this.#firstProbes(), (probe) => this.#withNonce(probe)).filter(
-      ({ route }) => route !== 'pulse',
+      ({ route, offload }) => route !== 'pulse' && (testsOffloads || offload === undefined),
     );
     // A path MTU black hole also swallows a full-size pulse, and so does not count as a blocked port.
     const pulse = this.#withNonce({ route: 'pulse', isFullSize: isRetry });
@@ -166,7 +175,12 @@ export class PortProber {
     const ofProgram = this.#sourcePorts.map(
       (sourcePort): UnsentProbe => ({ route: 'program', sourcePort, isFullSize: true }),
     );
-    return [...ofProgram, { route: 'socket', isFullSize: false }];
+    // These share a path with another probe, so that a faulty path is not taken for a faulty card.
+    const [sourcePort] = this.#sourcePorts;
+    const ofOffloads = TUNNEL_OFFLOADS.map(
+      (offload): UnsentProbe => ({ route: 'program', sourcePort, offload, isFullSize: true }),
+    );
+    return [...ofProgram, ...ofOffloads, { route: 'socket', isFullSize: false }];
   }
 
   #missed(round: Round): void {
@@ -174,15 +188,21 @@ export class PortProber {
     this.#misses += 1;
     if (this.#state !== 'blocked' && this.#misses < MISSES_MAX) return;
     this.#end(round, 'blocked');
-    const lost = [...round.pending.values()].filter(({ route }) => route === 'program').length;
-    if (lost === 0) this.#blockedAt = 'output';
+    const pending = [...round.pending.values()];
+    const plain = pending.filter(({ offload }) => offload === undefined);
+    const lost = plain.filter(({ route }) => route === 'program').length;
+    if (plain.length === 0) {
+      this.#blockedAt = 'program';
+      this.#offload = pending[0]?.offload;
+    } else if (lost === 0) this.#blockedAt = 'output';
     else if (lost < SOURCE_PORTS_PER_ROUND) this.#blockedAt = 'some-paths';
-    else this.#blockedAt = round.pending.size > lost ? 'path' : 'program';
+    else this.#blockedAt = plain.length > lost ? 'path' : 'program';
   }
 
   #end({ startedMs }: Round, state: PortState): void {
     this.#state = state;
     this.#blockedAt = undefined;
+    this.#offload = undefined;
     this.#round = undefined;
     this.#misses = 0;
     this.#silences = 0;

@@ -1,6 +1,7 @@
 // Explains the failed tests between nodes. Each step takes the symptoms for which it has a cause.
 
 import { shellCommand } from '../../../core/shell-words.ts';
+import { TUNNEL_OFFLOADS } from '../../../dataplane/fast-path/bpf/probe-frame.ts';
 import { type FirewallDrop, unusedPathTo } from '../../../protocol/messages/doctor-examination.ts';
 import type { SurveyedNode, TestedPath } from './doctor-facts.ts';
 import {
@@ -59,6 +60,12 @@ const SILENCES = {
 /** Further cause of the silence of a host behind a router. */
 const UNFORWARDED = ', or its router or security group drops the packets';
 
+/** Features of a network card that turn an offload off, as ethtool(8) names them. */
+const OFFLOAD_FEATURES = {
+  checksum: ['tx-checksumming'],
+  segmentation: ['tx-udp_tnl-segmentation', 'tx-udp_tnl-csum-segmentation'],
+} as const;
+
 /** Search for the causes of the failed tests between nodes. */
 export class PathDiagnosis {
   readonly #nodes: readonly SurveyedNode[];
@@ -106,6 +113,7 @@ export class PathDiagnosis {
       ...this.#grouped('unknown-peer'),
       ...this.#grouped('program'),
       ...this.#grouped('some-paths'),
+      ...this.#offloads(),
     ];
     return [...causes, ...underlay, ...losses, ...queries, ...rest];
   }
@@ -114,6 +122,26 @@ export class PathDiagnosis {
   #dismissPairs(paths: readonly TestedPath[]): void {
     const pairs = new Set(paths.map(({ from, peer }) => pairOf(from, peer)));
     this.#open = this.#open.filter(({ from, to }) => !pairs.has(pairOf(from, to)));
+  }
+
+  /** Blames the sender's card for each offload that fails. */
+  #offloads(): NodeDraft[] {
+    const problems = TUNNEL_OFFLOADS.flatMap((offload) => {
+      const symptoms = this.#open.filter(({ kind }) => kind === offload);
+      return groupsOf(symptoms, ({ from }) => from).map(([{ from: node }]) => {
+        const device = node.examination?.host.underlay?.device ?? 'DEVICE';
+        const features = OFFLOAD_FEATURES[offload];
+        const text = `the fast path's TCP packets are lost if they need the ${offload} offload of ${device} (${features.join(', ')}), so traffic takes the slower userspace path; the likely cause is the card or its driver, or else a filter that inspects tunnels`;
+        const command = shellCommand([
+          'ethtool',
+          '-K',
+          device,
+          ...features.flatMap((one) => [one, 'off']),
+        ]);
+        return { severity: 'warning' as const, code: 'tunnel-offload', text, command, node };
+      });
+    });
+    return mergeProblems(problems);
   }
 
   #routes(): NodeDraft[] {
@@ -304,6 +332,8 @@ function groupFinding(group: SymptomGroup): NodeDraft {
         ...(device ? [device] : []),
       ]);
     }
+    case 'checksum':
+    case 'segmentation':
     case 'program': {
       const text = `The fast path's packets are lost ${where} although ${first.port} is open, so traffic takes the slower userspace path.`;
       const route = ['ip', 'route', 'get', first.directAddress ?? first.to.address];

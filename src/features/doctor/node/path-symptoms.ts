@@ -1,5 +1,6 @@
 // Failed tests between nodes, and their grouping by the node that they have in common.
 
+import type { TunnelOffload } from '../../../dataplane/fast-path/bpf/probe-frame.ts';
 import { LAN_TUNING } from '../../../gossip/config.ts';
 import { outerHeaderBytes } from '../../../vxlan/overhead.ts';
 import type { SurveyedNode, TestedPath } from './doctor-facts.ts';
@@ -22,6 +23,7 @@ export interface Symptom {
     | 'small-mtu'
     | 'program'
     | 'some-paths'
+    | TunnelOffload
     | 'query'
     | 'late'
     | 'unknown-peer';
@@ -91,9 +93,13 @@ function failuresOf(path: TestedPath): Symptom[] {
   const isAnnounced =
     to.examination === undefined || to.examination.member.fastPathPort === fastPath?.port;
   if (fastPath !== undefined && fastPath.state !== 'open' && isAnnounced) {
-    add(fastPath.isPartial ? 'some-paths' : fastPath.state, `${fastPath.port}/udp`, {
-      isFastPath: true,
-    });
+    add(
+      fastPath.isPartial ? 'some-paths' : (fastPath.offload ?? fastPath.state),
+      `${fastPath.port}/udp`,
+      {
+        isFastPath: true,
+      },
+    );
   }
   return symptoms;
 }

@@ -1,13 +1,17 @@
 import { createSocket } from 'node:dgram';
 import { setTimeout as delay } from 'node:timers/promises';
 import { isIpv6, parseIp, splitHostPort } from '../../../core/net/ip.ts';
-import { drawSourcePorts } from '../../../dataplane/fast-path/bpf/probe-frame.ts';
+import {
+  drawSourcePorts,
+  TUNNEL_OFFLOADS,
+  type TunnelOffload,
+} from '../../../dataplane/fast-path/bpf/probe-frame.ts';
 import { encodeMessage } from '../../../gossip/messages.ts';
 import { kernelPathMtu } from '../../../io/linux/udp-socket.ts';
 import { checkTcpPort, readUnverifiedDates } from '../../../io/tcp-checks.ts';
 import { sourceAddressOf } from '../../../node/files/identity.ts';
 import { QueryError } from '../../../node/queries/node-queries.ts';
-import type { Vtep } from '../../../node/underlay/path-monitor.ts';
+import type { PathReport, Vtep } from '../../../node/underlay/path-monitor.ts';
 import { seriesNonce } from '../../../node/underlay/test-probes.ts';
 import { MANAGER_PORT } from '../../../protocol/manager-port.ts';
 import type { PathFacts } from '../../../protocol/messages/doctor-examination.ts';
@@ -35,7 +39,11 @@ const LATE_HANDSHAKE = ['ETIMEDOUT', 'ECONNRESET', 'EPIPE'];
 /** Number of tested source ports. The chance to miss one of four equal paths is 1 %. */
 const SOURCE_PORTS = 16;
 
-type FastRoute = { readonly port: number; readonly via: 'socket' | 'program' };
+interface FastRoute {
+  readonly port: number;
+  readonly via: 'socket' | 'program';
+  readonly offload?: TunnelOffload | undefined;
+}
 
 /** One run of all tests from this node to a peer. */
 export class PathTest {
@@ -205,7 +213,26 @@ export class PathTest {
       program === true ? known?.fastPath.blockedAt === 'some-paths' : ofProgram.answered.size > 0;
     if (isPartial) return { port, state: 'blocked', isPartial };
     if (socket !== true) return { port, state: 'blocked' };
-    return { port, state: program === true ? 'open' : 'program' };
+    if (program !== true) return { port, state: 'program' };
+    const offload = known && (await this.#findFaultyOffload(known, port, sourcePorts));
+    return offload === undefined ? { port, state: 'open' } : { port, state: 'program', offload };
+  }
+
+  async #findFaultyOffload(
+    path: PathReport,
+    port: number,
+    sourcePorts: readonly number[],
+  ): Promise<TunnelOffload | undefined> {
+    const passes = async (offload?: TunnelOffload): Promise<boolean> => {
+      const series = this.#probes(path, { port, via: 'program', offload }, sourcePorts);
+      const send = (index: number): void => series.send(index, path.mtuBytes);
+      return (await makeContact({ ...series, send })) === true;
+    };
+    for (const offload of path.answersOffloadProbes ? TUNNEL_OFFLOADS : []) {
+      // A smaller MTU, or an agent that has stopped meanwhile, also loses a plain probe.
+      if (!(await passes(offload))) return (await passes()) ? offload : undefined;
+    }
+    return undefined;
   }
 
   /** Opens a series of path probes. `sourcePorts` has the BPF program's port for each index. */
