@@ -227,6 +227,13 @@ export const SUITES = {
     variants: [{ PODMAN_CONTAINERS: '200' }, { PODMAN_CONTAINERS: '200', PODMAN_VERSION: '5.8.2' }],
     timeoutSeconds: 3_000,
   },
+  swarm: {
+    about: 'the names of 30 generated stacks, etcd and Redis, on weft and on a real Docker Swarm',
+    files: ['swarm/*'],
+    repeats: ['e2e/docker/swarm-names'],
+    variants: [{ SWARM_SEEDS: 'all' }],
+    timeoutSeconds: 3_000,
+  },
   engine: {
     about: 'the system tests of containers, with a current Docker Engine',
     repeats: [

@@ -21,6 +21,8 @@ const run = promisify(execFile);
 export const BUSYBOX_IMAGE = 'weft/busybox';
 /** Image with `sh`, glibc, and Debian's iperf3, socat, curl, dig, getent, ping and ip. */
 export const TOOLS_IMAGE = 'weft/tools';
+/** Image with busybox, and Debian's etcd, redis-server and redis-cli. */
+export const STORES_IMAGE = 'weft/stores';
 
 const TAR_BYTES_MAX = 2 ** 28;
 
@@ -59,9 +61,17 @@ const TOOLS = `
   cp -L --parents $(ldd "$1"/bin/* | grep -o '[[:space:]]/[^ ]*' | tr -d '[:blank:]' | sort -u) "$1"
   ln -s dash "$1/bin/sh"`;
 
+/** Shell script that adds etcd and Redis, with their shared libraries. */
+const STORES = `
+  echo 'hosts: files dns' >"$1/etc/nsswitch.conf"
+  programs=$(for name in etcd redis-server redis-cli; do command -v "$name"; done)
+  cp -L $programs "$1/bin"
+  cp -L --parents $(ldd $programs | grep -o '/[^ ]* ' | sort -u) "$1"`;
+
 const SCRIPTS: Readonly<Record<string, string>> = {
   [BUSYBOX_IMAGE]: BUSYBOX,
   [TOOLS_IMAGE]: TOOLS,
+  [STORES_IMAGE]: BUSYBOX + STORES,
   [POSTGRES_IMAGE]: BUSYBOX + POSTGRES,
   [HAPROXY_IMAGE]: HAPROXY,
 };

@@ -1,11 +1,11 @@
-// Fake upstream resolver on UDP and TCP port 53. Usage: `dns-upstream.ts ADDRESS`.
+// Fake upstream resolver on UDP and TCP port 53. Usage: `dns-upstream.ts ADDRESS [ANSWER]`.
 //
 //     slow.example   gets no response, and neither do its subdomains
 //     big.example    has 200 addresses, too many for one datagram
 //     gone.example   gets NXDOMAIN, like every name outside .example
 //
-// All other names in .example resolve to 198.51.100.7 and 2001:db8::7. Prints one line per query,
-// such as `udp A name`.
+// All other names in .example resolve to ANSWER, by default 198.51.100.7, and to 2001:db8::7. Prints
+// one line per query, such as `udp A name`.
 import { createSocket } from 'node:dgram';
 import { createServer } from 'node:net';
 import { type Question, readMessage } from '../../../src/dns/message-reader.ts';
@@ -15,7 +15,7 @@ import { FLAG, RCODE, TYPE } from '../../../src/dns/protocol.ts';
 const PORT = 53;
 const UDP_BYTES_MAX = 1_232;
 const BIG = 200;
-const ADDRESS = Uint8Array.of(198, 51, 100, 7);
+const ADDRESS = Uint8Array.from((process.argv[3] ?? '198.51.100.7').split('.'), Number);
 const ADDRESS6 = Uint8Array.of(0x20, 1, 0xd, 0xb8, ...new Array<number>(11).fill(0), 7);
 const writer = new MessageWriter();
 
