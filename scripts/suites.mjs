@@ -162,7 +162,12 @@ export const SUITES = {
   migration: {
     about: 'a migration from Docker Swarm with an ingress port, in a VM that has ip_vs',
     files: ['e2e/docker/swarm-ingress-migration'],
-    run: runWithIpvs,
+    run: runWithEngine,
+  },
+  'cgroup-v2': {
+    about: 'limits and figures of containers and processes, in a VM that has cgroup v2',
+    files: ['e2e/docker/cgroup-v2'],
+    run: runWithEngine,
   },
   faults: {
     about:
@@ -389,7 +394,7 @@ function runOnArm64(files) {
   return runNode('scripts/kernel-machine.mjs', 'arm64', command);
 }
 
-function runWithIpvs([file]) {
+function runWithEngine([file]) {
   // Swarm's load balancers inherit IP forwarding from the first network namespace. An engine
   // enables it only in its own namespace, which is a lab host here.
   const forward = 'sysctl -qw net.ipv4.ip_forward=1';
