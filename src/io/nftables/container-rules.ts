@@ -10,6 +10,7 @@ import { ignoring } from '../routing/netlink.ts';
 import {
   addRule,
   defaultVia,
+  deleteRoute,
   deleteSourceRules,
   familyOf,
   findGatewayLink,
@@ -72,6 +73,8 @@ export interface NameRedirect {
    * forwards to those resolvers from the container's namespace.
    */
   readonly queries: readonly Ip[] | 'container';
+  /** Resolvers that are asked from the container's namespace, and so need their real routes. */
+  readonly upstreams?: readonly Ip[];
   /** Name of the container's interface on the overlay network. */
   readonly device: string;
   readonly gateway: Ipv4;
@@ -237,7 +240,15 @@ export async function redirectNames(
 }
 
 async function prepareRedirect(netnsPath: string, redirect: NameRedirect): Promise<void> {
-  const { queries, device, gateway, gateway6 } = redirect;
+  const { queries, upstreams = [], device, gateway, gateway6 } = redirect;
+  const routeTo = (to: Ip): Route | undefined => {
+    const via = isIpv6(to) ? gateway6 : gateway;
+    return via === undefined ? undefined : { subnet: cidrOfOne(to), via, table: MAIN_TABLE };
+  };
+  // An earlier redirection may have added such a route before the engine added the default one.
+  for (const route of upstreams.flatMap((to) => routeTo(to) ?? [])) {
+    await deleteRoute(route, netnsPath).catch(() => {});
+  }
   if (queries === 'container') {
     // The queries come from 127.0.0.1, and without `route_localnet` could only go to loopback.
     await writeSettings(netnsPath, [`ipv4/conf/${device}/route_localnet`], '1');
@@ -246,12 +257,10 @@ async function prepareRedirect(netnsPath: string, redirect: NameRedirect): Promi
   // Without a route to the resolver, a DNS query would fail before it reaches the NAT rules.
   // Link-local resolvers already have a route.
   for (const to of queries) {
-    const via = isIpv6(to) ? gateway6 : gateway;
-    if (via === undefined || (await hasRoute(netnsPath, to))) continue;
+    const route = routeTo(to);
+    if (route === undefined || (await hasRoute(netnsPath, to))) continue;
     // A resolver that cannot get a route must not prevent the redirection of the others.
-    await replaceRoute({ subnet: cidrOfOne(to), via, table: MAIN_TABLE }, netnsPath).catch(
-      () => {},
-    );
+    await replaceRoute(route, netnsPath).catch(() => {});
   }
 }
 

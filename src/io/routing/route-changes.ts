@@ -135,10 +135,10 @@ export async function replaceRoute(route: Route, netnsPath?: string): Promise<vo
 }
 
 /** Deletes a route, whatever its protocol, scope and type. Fails with ESRCH if there is none. */
-export async function deleteRoute(route: Route): Promise<void> {
+export async function deleteRoute(route: Route, netnsPath?: string): Promise<void> {
   const what = `delete the route to ${formatIpCidr(route.subnet)} in table ${route.table}`;
   const body = encodeRoute(route, { scope: RT_SCOPE_NOWHERE });
-  await askRoute({ what, type: RTM_DELROUTE, body });
+  await askRoute({ what, type: RTM_DELROUTE, body }, netnsPath);
 }
 
 function encodeRoute(route: Route, fields: HeaderFields): readonly Uint8Array[] {

@@ -182,6 +182,9 @@ test('containers resolve cluster names, names of local Docker containers and ext
       t.match(await docker(one, 'exec', sealed, 'dig', name), 'status: NXDOMAIN', name);
     }
     await finds(t, one, mixed, { locks, shop, 'a.example': OUTSIDE });
+    await docker(one, 'network', 'connect', 'own', sealed);
+    await finds(t, one, sealed, { locks, cache: db, 'a.example': OUTSIDE });
+    await docker(one, 'network', 'disconnect', 'own', sealed);
   });
 
   await t.test(

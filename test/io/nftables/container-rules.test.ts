@@ -171,7 +171,13 @@ test('a DNS redirection adds routes only to resolvers that have none', options, 
   t.notMatch(routes, '10.0.1.53');
   t.match(await run('nft list ruleset'), /192\.0\.2\.53.* dnat ip to 10\.0\.1\.1/);
 
-  await redirectNames(path, { queries: 'container', device: 'eth1', ...ADDRESSES });
+  await redirectNames(path, {
+    queries: 'container',
+    upstreams: queries,
+    device: 'eth1',
+    ...ADDRESSES,
+  });
+  t.notMatch(await run('ip route; ip -6 route'), '53 via', 'the engine can reach its upstreams');
   const ruleset = await run('nft list ruleset');
   t.match(ruleset, 'iifname "eth1" ip daddr 127.0.0.0/8 drop');
   t.notMatch(ruleset, '192.0.2.53');

@@ -234,7 +234,7 @@ export class ContainerEndpoints implements EndpointDevices {
       redirected: undefined,
     };
     this.#endpoints.set(record.id, endpoint);
-    if (!record.isTask) this.#deps.resolvers.setSandbox(record, record.sandboxKey);
+    this.#deps.resolvers.setSandbox(record, record.sandboxKey);
     this.#setNames(endpoint);
     return endpoint;
   }
@@ -290,8 +290,12 @@ export class ContainerEndpoints implements EndpointDevices {
     this.#updateResolver(endpoint);
     if (queries === undefined || this.#inSandbox(endpoint.record.sandboxKey)[0] !== endpoint)
       return;
+    const ofEngine = endpoint.record.isTask
+      ? []
+      : (this.#deps.resolvers.upstreams()?.servers ?? []);
     await redirectNames(path, {
       queries,
+      upstreams: [...ofEngine, ...this.#serversOf(endpoint).map(parseIp)],
       device,
       ...addressesOf(endpoint.record, endpoint.network),
     });
