@@ -44,8 +44,17 @@ export async function listKernelObjects(lab: Lab, host: LabHost): Promise<string
     // The guard depends only on who enables forwarding first at a boot: weft or the engine.
     .filter(({ table }) => String(table).startsWith('weft') && table !== GUARD_TABLE);
   const sockets = (await run('ss -Hlntu')).split('\n').filter(Boolean).map(socketOf);
-  const mask = (_: string, value: unknown) => ([...own.values()].includes(value) ? 'own' : value);
+  const mask = (_: string, value: unknown) =>
+    [...own.values()].includes(value) ? 'own' : withoutEngineBridge(value);
   return [...objects, ...firewall, ...sockets].map((one) => JSON.stringify(one, mask));
+}
+
+/** Takes that bridge out of a rule's set of the engine's bridges. nft prints a single name without a set. */
+function withoutEngineBridge(value: unknown): unknown {
+  const { set } = (value ?? {}) as Fields;
+  if (!Array.isArray(set)) return value;
+  const others = set.filter((name) => name !== ENGINE_BRIDGE);
+  return others.length === 1 ? others[0] : { set: others };
 }
 
 /** Checks for the link-local and multicast addresses that IPv6 gives each interface with a carrier. */
