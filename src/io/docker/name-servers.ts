@@ -1,5 +1,6 @@
 import { type Ip, isLoopback, parseIp } from '../../core/net/ip.ts';
 import { isApiVersion } from './api-version.ts';
+import { DAEMON_CONFIG, listSetting } from './daemon-config.ts';
 
 /** File in which systemd-resolved lists its own upstream servers. */
 const SYSTEMD_RESOLV_CONF = '/run/systemd/resolve/resolv.conf';
@@ -28,7 +29,7 @@ export function engineUpstreams(
   apiVersion: string,
   read: (path: string) => string | undefined,
 ): EngineUpstreams {
-  const configured = daemonServers(read('/etc/docker/daemon.json'));
+  const configured = addresses(listSetting(read(DAEMON_CONFIG), 'dns'));
   if (configured.length > 0) return { servers: configured, isHostAsked: false };
   const own = listedServers(read('/etc/resolv.conf'));
   // Docker uses the resolvers behind systemd-resolved's stub only on the default bridge.
@@ -40,15 +41,6 @@ export function engineUpstreams(
     isHostAsked:
       isApiVersion(apiVersion, HOST_NAMESPACE_API_VERSION) || addresses(own).some(isLoopback),
   };
-}
-
-function daemonServers(text: string | undefined): readonly Ip[] {
-  try {
-    const { dns }: { dns?: unknown } = JSON.parse(text ?? '{}');
-    return Array.isArray(dns) ? addresses(dns.map(String)) : [];
-  } catch {
-    return []; // Ignore an invalid daemon.json: Docker cannot be running with it.
-  }
 }
 
 function listedServers(text: string | undefined): readonly string[] {

@@ -1,4 +1,5 @@
 import { parseResolvConf, type ResolvConf } from '../../dns/resolv-conf.ts';
+import { DAEMON_CONFIG, listSetting } from './daemon-config.ts';
 
 export type ResolverDefaults = Pick<ResolvConf, 'search' | 'options'>;
 
@@ -12,12 +13,11 @@ export function resolverDefaults(
   argv: readonly string[],
   read: (path: string) => string | undefined,
 ): ResolverDefaults {
-  const [configPath = '/etc/docker/daemon.json'] = flagValues(argv, '--config-file');
-  const config = parseConfig(read(configPath));
+  const [configPath = DAEMON_CONFIG] = flagValues(argv, '--config-file');
+  const config = read(configPath);
   const host = parseResolvConf(read('/etc/resolv.conf') ?? '');
   const setting = (flag: string, key: string, ofHost: readonly string[]): readonly string[] => {
-    const saved = config[key];
-    const values = [...flagValues(argv, flag), ...(Array.isArray(saved) ? saved.map(String) : [])];
+    const values = [...flagValues(argv, flag), ...listSetting(config, key)];
     return values.length > 0 ? values : ofHost;
   };
   return {
@@ -31,12 +31,4 @@ function flagValues(argv: readonly string[], flag: string): string[] {
     if (word.startsWith(`${flag}=`)) return word.slice(flag.length + 1);
     return argv[index - 1] === flag ? word : [];
   });
-}
-
-function parseConfig(text: string | undefined): Readonly<Record<string, unknown>> {
-  try {
-    return { ...JSON.parse(text ?? '{}') };
-  } catch {
-    return {}; // The engine cannot have started with this file.
-  }
 }
