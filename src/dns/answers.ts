@@ -33,7 +33,7 @@ export interface Client {
 }
 
 /** Returns the tasks of a service that the client of a query gets. */
-type TasksOf = (service: ServiceEntry) => readonly EndpointEntry[];
+type VisibleTasks = (service: ServiceEntry) => readonly EndpointEntry[];
 
 /**
  * Answers a question of class IN, or returns undefined for a name outside weft's zones. Shuffles
@@ -82,7 +82,7 @@ export function answerLocally(
  * Gives every client the tasks that take new connections. A service's own tasks also get its
  * starting ones, because the members of a cluster look for each other before they listen.
  */
-function tasksFor(zones: Zones, { scope, address }: Client): TasksOf {
+function tasksFor(zones: Zones, { scope, address }: Client): VisibleTasks {
   return ({ serving, starting, head }) => {
     const sender = starting.length === 0 ? undefined : zones.sender(scope, address);
     // A one-off task neither serves nor starts to, and so is a client like any other.
@@ -103,11 +103,11 @@ function bypassedServices({ named }: Match): readonly string[] {
 function found(
   question: Question,
   matches: readonly Match[],
-  tasksOf: TasksOf,
+  visibleTasks: VisibleTasks,
   random: Random,
 ): LocalAnswer {
   if (matches.every(({ named }) => named.kind === 'ports')) {
-    const ports = matches.flatMap((match) => portsOf(match, tasksOf));
+    const ports = matches.flatMap((match) => portsOf(match, visibleTasks));
     const isEmptyNonTerminal = matches.some(
       ({ named }) => named.kind === 'ports' && named.port === undefined,
     );
@@ -116,12 +116,12 @@ function found(
     if (question.type === TYPE.srv) return serviceRecords(question, ports, random);
     return negativeAnswer(question, RCODE.noError);
   }
-  const all = ofEach(matches, (match) => addressesOf(match, tasksOf));
+  const all = ofEach(matches, (match) => addressesOf(match, visibleTasks));
   return addresses(question, all, random);
 }
 
 /** A service resolves to its VIPs or, without any, to its tasks. */
-function addressesOf({ named }: Match, tasksOf: TasksOf): readonly AddressData[] {
+function addressesOf({ named }: Match, visibleTasks: VisibleTasks): readonly AddressData[] {
   if (named.kind === 'ports') return [];
   if (named.kind === 'endpoints') {
     return ofEach(holdersOf(named.endpoints), (entry) => entry.addresses);
@@ -129,7 +129,7 @@ function addressesOf({ named }: Match, tasksOf: TasksOf): readonly AddressData[]
   return ofEach(named.services, (service) =>
     named.kind === 'services' && service.head.vips.length > 0
       ? service.vips
-      : ofEach(tasksOf(service), (entry) => entry.addresses),
+      : ofEach(visibleTasks(service), (entry) => entry.addresses),
   );
 }
 
@@ -170,14 +170,14 @@ interface ServingPort {
   readonly entry: EndpointEntry;
 }
 
-function portsOf({ network, named }: Match, tasksOf: TasksOf): readonly ServingPort[] {
+function portsOf({ network, named }: Match, visibleTasks: VisibleTasks): readonly ServingPort[] {
   if (named.kind !== 'ports' || named.port === undefined) return [];
   const { port, protocol } = named;
   const matchesQuery = (one: ZonePort): boolean =>
     one.protocol === protocol && (nameKey(one.name ?? '') === port || String(one.port) === port);
   return named.services.flatMap((service) => {
     const numbers = new Set(service.head.ports.filter(matchesQuery).map((one) => one.port));
-    return tasksOf(service).flatMap((entry) => {
+    return visibleTasks(service).flatMap((entry) => {
       const target = nameIn(entry, network, SUFFIX);
       return target === undefined
         ? []

@@ -313,7 +313,8 @@ export class ContainerEndpoints implements EndpointDevices {
     if (servers.length > 0) return servers.map(parseIp);
     // Some engines' fix of CVE-2024-29018 forwards nothing from internal networks, not even to weft.
     const isInternal = this.#inSandbox(record.sandboxKey).every(({ network }) => network.internal);
-    // weft should answer before the engine, but only the engine's forwarding can reach `dns-upstream`.
+    // With 'container', outside names go to the engine's upstreams. To apply `dns-upstream`, weft
+    // catches the engine's forwarded queries instead, where it can.
     const staysBehind = this.#deps.resolvers.hasOwnUpstreams && !upstreams.isHostAsked;
     return staysBehind && !isInternal ? upstreams.servers : 'container';
   }
