@@ -39,6 +39,7 @@ export const CORE_PROGRAMS = {
   busybox: { package: 'busybox-static', for: 'tests and bench' },
   '/usr/lib/postgresql': { package: 'postgresql', for: 'tests' },
   haproxy: { package: 'haproxy', for: 'tests and bench' },
+  readelf: { package: 'binutils', for: 'tests' },
 };
 /** Debian package of each program that weft or its tests call. */
 export const PROGRAMS = {

@@ -17,6 +17,8 @@ import {
  */
 const ENGINE_RELEASE = 'forky';
 const CURRENT_ENGINE = `/var/cache/weft-tests/dockerd-${ENGINE_RELEASE}`;
+/** Debian release whose HAProxy has the version of the proxy's default image. */
+const HAPROXY_RELEASE = 'trixie';
 
 const SLOW_FILES = [
   'cli/{access-paths,completion,concurrent-changes,docker-parity,process}',
@@ -254,7 +256,7 @@ export const SUITES = {
     runs: 'ci',
     stage: 'parallel',
     variants: [{ WEFT_TEST_DOCKERD: CURRENT_ENGINE }],
-    install: installCurrentEngine,
+    install: installEngineAndHaproxy,
   },
   tools: {
     about: 'Traefik from conda-forge as a container: 2.11 on the older engine, 3.7 on the current',
@@ -270,7 +272,7 @@ export const SUITES = {
     runs: 'ci',
     stage: 'parallel',
     variants: [{ WEFT_TEST_DOCKERD: CURRENT_ENGINE }],
-    install: installCurrentEngine,
+    install: installEngineAndHaproxy,
   },
   core: {
     about: 'system tests of the main features, of restarts and of lost managers',
@@ -283,6 +285,7 @@ export const SUITES = {
     ],
     runs: 'always',
     stage: 'heavy',
+    install: installHaproxy,
   },
   'old-peer': {
     about: 'both packet paths to an agent of an earlier release',
@@ -323,6 +326,7 @@ export const SUITES = {
     files: ['e2e/*'],
     runs: 'ci',
     stage: 'parallel',
+    install: installHaproxy,
   },
   scenarios: {
     about: 'system tests on a simulated cluster, which share a process',
@@ -409,11 +413,26 @@ function runWithEngine([file]) {
   return runNode('scripts/kernel-machine.mjs', '6.1', `${forward} && ${preload} && ${test}`);
 }
 
-function installCurrentEngine() {
-  if (existsSync(CURRENT_ENGINE)) return;
-  if (runNode('scripts/current-engine.ts', ENGINE_RELEASE, CURRENT_ENGINE) !== 0) {
-    throw new Error(`Cannot install the Docker Engine of Debian ${ENGINE_RELEASE}`);
+function installFromDebian(program, release) {
+  const path = `/var/cache/weft-tests/${program}-${release}`;
+  if (existsSync(path)) return;
+  if (runNode('scripts/newer-debian.ts', program, release, path) !== 0) {
+    throw new Error(`Cannot install ${program} of Debian ${release}`);
   }
+}
+
+function installCurrentEngine() {
+  installFromDebian('dockerd', ENGINE_RELEASE);
+}
+
+function installHaproxy() {
+  // Only root can write to the cache. Other users skip the tests that need the program.
+  if (process.geteuid() === 0) installFromDebian('haproxy', HAPROXY_RELEASE);
+}
+
+function installEngineAndHaproxy() {
+  installCurrentEngine();
+  installHaproxy();
 }
 
 function installForAnsible() {
@@ -424,7 +443,7 @@ function installForAnsible() {
 }
 
 function installForTools() {
-  installCurrentEngine();
+  installEngineAndHaproxy();
   // The files run side by side, and must not all install the program.
   if (runNode('test/support/docker/traefik-image.ts') !== 0)
     throw new Error('Cannot install Traefik');

@@ -96,15 +96,17 @@ export class DebianRoot {
 /**
  * Downloads packages and their dependencies from this machine's apt sources.
  *
+ * @param settings - Further settings of apt, such as other sources.
  * @returns the paths of the archives
  */
 export function downloadPackages(
   folder: string,
   architecture: Architecture,
   names: readonly string[],
+  settings: readonly string[] = [],
 ): string[] {
-  const settings = [`APT::Architecture=${architecture}`, `APT::Architectures=${architecture}`];
-  const apt = privateApt(folder, settings);
+  const target = [`APT::Architecture=${architecture}`, `APT::Architectures=${architecture}`];
+  const apt = privateApt(folder, [...target, ...settings]);
   apt('install', '--download-only', '--no-install-recommends', '--yes', ...names);
   const archives = join(folder, 'archives');
   return readdirSync(archives)

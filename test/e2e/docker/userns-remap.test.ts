@@ -43,6 +43,7 @@ test('an engine with userns-remap runs services and the HTTP proxy', {
   t.match(await exec('cat /proc/self/uid_map'), new RegExp(`^ *0 +${ROOT.uid} `));
   t.equal(await exec('stat -c %u:%g:%a /run/secrets/word /word'), '0:0:400\n7:8:440\n');
   t.equal(await exec('cp /word /data && cat /data/word'), 'word\n');
+  t.match((await weft('service exec weft-http haproxy -v')).stdout, /^HAProxy version 3\.0\./);
   const host = task!.agent.host.address;
   const name = (await exec('hostname')).trim();
   for (const target of ['web', 'tasks.web']) {

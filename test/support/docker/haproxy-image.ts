@@ -1,8 +1,9 @@
 import { HTTP_PROXY_IMAGE } from '../../../src/protocol/options/http-routes.ts';
+import { HAPROXY_ROOT } from '../http/haproxy-programs.ts';
 
 /**
- * Image with dash and Debian's HAProxy, under the name and with the user, folder and entrypoint of
- * the official image. Pass it in an engine's `images`.
+ * Image with dash and Debian's HAProxy 3.0, under the name and with the user, folder and entrypoint
+ * of the official image. Pass it in an engine's `images`.
  */
 export const HAPROXY_IMAGE = HTTP_PROXY_IMAGE;
 
@@ -14,14 +15,14 @@ export const HAPROXY_SETTINGS = [
   'WORKDIR /var/lib/haproxy',
 ];
 
-/** Shell script that adds HAProxy to an image. */
+/** Shell script that adds HAProxy to an image. This machine's loader cache does not fit it. */
 export const HAPROXY = `
+  rm -r "$1/bin" "$1/etc/ld.so.cache"
+  tar -C ${HAPROXY_ROOT} --exclude ./haproxy -c . | tar -C "$1" -x
   mkdir -p "$1/usr/local/sbin" "$1/usr/local/bin" "$1/var/lib/haproxy"
   chmod 755 "$1"
   chown 99:99 "$1/var/lib/haproxy"
-  cp -L "$(command -v dash)" "$1/bin/sh"
-  cp -L "$(command -v haproxy)" "$1/usr/local/sbin"
-  cp -L --parents $(ldd "$1/bin/sh" "$1/usr/local/sbin/haproxy" | grep -o '/[^ ]* ' | sort -u) "$1"
+  mv "$1/usr/sbin/haproxy" "$1/usr/local/sbin"
   entrypoint="$1/usr/local/bin/docker-entrypoint.sh"
   printf '%s\\n' '#!/bin/sh' '[ "$1" = haproxy ] || exec "$@"' 'shift' 'exec haproxy -W -db "$@"' >"$entrypoint"
   chmod 755 "$entrypoint"
