@@ -1,6 +1,7 @@
 // The leader's complete set and changes of assignments, and the node's merge of them.
 
 import { isSameJson } from '../core/json-values.ts';
+import { routesOf } from './http-protocol.ts';
 import {
   ASSIGNMENT_FIELDS,
   type AssignmentChange,
@@ -123,9 +124,9 @@ export function usedContents(
   const wanted = tasks.filter(({ desiredState }) => desiredState === 'running');
   const proxy = services.find(({ httpProxy }) => httpProxy !== undefined);
   const hasProxy = wanted.some(({ serviceId }) => serviceId === proxy?.id);
-  const routes = hasProxy ? services.flatMap(({ http }) => http?.routes ?? []) : [];
+  const routes = hasProxy ? services.flatMap(({ http }) => routesOf(http)) : [];
   return new Set([
-    ...routes.flatMap(({ certificateId }) => certificateId ?? []),
+    ...routes.flatMap(({ certificateId = [], authId = [] }) => [certificateId, authId].flat()),
     ...wanted.flatMap(({ files = [], container }) => [
       ...files.map(({ contentId }) => contentId),
       ...(container?.registryAuthId === undefined ? [] : [container.registryAuthId]),

@@ -1,12 +1,26 @@
 // Contract between the leader, the agents and the HTTP proxy's tasks.
 
 import type { HttpRoute } from './options/http-routes.ts';
+import { isProtected } from './options/route-options.ts';
 
-/** Routes of a service. */
+/** Routes of a service. Read them with {@link routesOf}. */
 export interface HttpAssignment {
   /** VIP on the proxy's network. Only the proxy can use it. It leads to the tasks' first network. */
   readonly vip: string;
   readonly routes: readonly RouteAssignment[];
+  /**
+   * Takes the place of `routes` if any route is protected. An older agent would ignore the
+   * protection, and finds no route to the service instead.
+   */
+  readonly guardedRoutes?: readonly RouteAssignment[];
+}
+
+export function httpAssignment(vip: string, routes: readonly RouteAssignment[]): HttpAssignment {
+  return routes.some(isProtected) ? { vip, routes: [], guardedRoutes: routes } : { vip, routes };
+}
+
+export function routesOf(http: Partial<HttpAssignment> | undefined): readonly RouteAssignment[] {
+  return http?.guardedRoutes ?? http?.routes ?? [];
 }
 
 export interface RouteAssignment extends HttpRoute {
@@ -15,6 +29,8 @@ export interface RouteAssignment extends HttpRoute {
    * the proxy receive that content. Absent while the host has no certificate.
    */
   readonly certificateId?: string;
+  /** ID of the content of the secret `auth`, which travels likewise. Absent if it is gone. */
+  readonly authId?: string;
 }
 
 /** Settings of the HTTP proxy's service. */

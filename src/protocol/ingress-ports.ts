@@ -1,3 +1,4 @@
+import { routesOf } from './http-protocol.ts';
 import type { PortAssignment, ServiceAssignment } from './session-protocol.ts';
 
 type ServicePorts = Pick<ServiceAssignment, 'ports' | 'restrictedPorts' | 'floatingPorts'>;
@@ -19,7 +20,7 @@ export function nodePortsOf({ ports, restrictedPorts }: ServicePorts): readonly 
 export function servedTargetsOf(
   service: ServiceAssignment,
 ): Pick<PortAssignment, 'protocol' | 'targetPort'>[] {
-  const routed = new Set(service.http?.routes.map(({ port }) => port));
+  const routed = new Set(routesOf(service.http).map(({ port }) => port));
   const targets = Array.from(routed, (targetPort) => ({ protocol: 'tcp', targetPort }) as const);
   return [...ingressPortsOf(service), ...targets];
 }

@@ -9,14 +9,18 @@ import {
 } from '../../protocol/options/http-routes.ts';
 import { refused } from '../common/cli-error.ts';
 import type { ServiceSpec } from '../common/docker-types.ts';
-import { commaList, type Parsed } from '../common/flags.ts';
+import { commaList, type Parsed, repeatable } from '../common/flags.ts';
 import { rangeChecked } from '../common/values.ts';
 
-export const HTTP_FLAG = commaList(HTTP_OPTION.flag, HTTP_OPTION.help, route);
+export const HTTP_FLAG = repeatable(HTTP_OPTION.flag, HTTP_OPTION.help, route);
 
 export const HTTP_CHANGE_FLAGS = [
-  commaList(HTTP_OPTION.flag, 'Replace all HTTP routes', route),
-  commaList('--http-add <host[/prefix]:port>', 'Add an HTTP route, or change its port', route),
+  repeatable(HTTP_OPTION.flag, 'Replace all HTTP routes', route),
+  repeatable(
+    '--http-add <host[/prefix]:port[,option]>',
+    'Add an HTTP route, or replace its port and options',
+    route,
+  ),
   commaList('--http-rm <host[/prefix]>', 'Remove an HTTP route', (text) =>
     route(/:\d+$/.test(text) ? text : `${text}:1`).replace(/:\d+$/, ''),
   ),

@@ -1,4 +1,5 @@
 import { hostBitsOf, type IpCidr, parseIpCidr } from '../../core/net/cidr.ts';
+import type { HttpAssignment } from '../../protocol/http-protocol.ts';
 import type { NetworkMarks } from '../../protocol/network-traits.ts';
 import { HTTP_PROXY_NAME } from '../../protocol/options/http-routes.ts';
 import {
@@ -19,7 +20,7 @@ export interface RuledService {
   /** VIPs of the service's published ports. */
   readonly ingressVip?: string;
   readonly ingressVip6?: string;
-  readonly http?: { readonly vip: string; readonly routes?: readonly { readonly port: number }[] };
+  readonly http?: Pick<HttpAssignment, 'vip'> & Partial<HttpAssignment>;
   /** Present for the HTTP proxy. */
   readonly httpProxy?: object;
   readonly rules?: ServiceRules;

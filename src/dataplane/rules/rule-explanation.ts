@@ -1,5 +1,6 @@
 import { ipCidrsOverlap } from '../../core/net/cidr.ts';
 import { shellCommand } from '../../core/shell-words.ts';
+import { routesOf } from '../../protocol/http-protocol.ts';
 import type { RuleCheck, RuleOutcome } from '../../protocol/messages/rule-messages.ts';
 import { traitsOf } from '../../protocol/network-traits.ts';
 import {
@@ -159,7 +160,7 @@ function remarksOf(book: RuleBook, { client, server, networks }: RulePair): stri
 /** Describes the routed ports at which the HTTP proxy gets another result than an outside client. */
 function routeRemarksOf(book: RuleBook, pair: RulePair): string[] {
   if (pair.client.kind !== 'outside' || pair.client.isProxy) return [];
-  const ports = new Set(pair.server.http?.routes?.map(({ port }) => port));
+  const ports = new Set(routesOf(pair.server.http).map(({ port }) => port));
   return [...ports].flatMap((port) => {
     const traffic = { protocol: 'tcp', ports: [port, port] } as const;
     if (!matchesTraffic(pair.traffic, traffic)) return [];

@@ -3,6 +3,7 @@ import { formatHostPort } from '../../core/net/ip.ts';
 import type { Assignments } from '../../protocol/assignment-changes.ts';
 import { NAMESPACE_LABEL } from '../../protocol/docker/namespace.ts';
 import { isIngressPort } from '../../protocol/docker/service-spec.ts';
+import { httpAssignment } from '../../protocol/http-protocol.ts';
 import { graceTimesOf } from '../../protocol/options/cluster-labels.ts';
 import { encryptionOf } from '../../protocol/options/encryption-mode.ts';
 import { isHttpProxy, PROXY_OPTIONS } from '../../protocol/options/http-routes.ts';
@@ -417,7 +418,7 @@ function serviceAssignment(
     ...(rules === undefined ? {} : { rules }),
     ...(stack === undefined ? {} : { stack }),
     ...(readPolicies(service.spec.Labels).replicas && { isAutoscaled: true }),
-    ...(routes && httpVip && { http: { vip: httpVip.address, routes } }),
+    ...(routes && httpVip && { http: httpAssignment(httpVip.address, routes) }),
     ...(isHttpProxy(spec.Labels) && {
       httpProxy: { usesAcme: spec.Labels?.[PROXY_OPTIONS.proxy.label] === 'acme' },
     }),

@@ -14,6 +14,8 @@ import {
 import { isImageReference } from '../docker/image-syntax.ts';
 import { closedObject } from '../http/closed-object.ts';
 import { PROXY_OPTIONS } from '../options/http-routes.ts';
+import { NO_SETTING } from '../options/proxy-setting.ts';
+import { mapSettings } from '../options/proxy-settings.ts';
 import { RUNTIMES } from '../options/runtimes.ts';
 import type { ApiRoutes } from '../route.ts';
 import { constraint } from './floating-messages.ts';
@@ -40,6 +42,15 @@ const settingsSchema = lazy(() =>
     Constraints: optional(listOf(constraint), "Placement constraints of the proxy's tasks."),
     Addresses: optional(listOf(word()), 'Floating addresses or pools that alone have the ports.'),
     From: optional(listOf(word()), 'Addresses and subnets that alone may use the ports.'),
+    ...mapSettings(({ parse, expected, help }) =>
+      optional(
+        given.refine(
+          (value) => value === NO_SETTING || parse(value) !== undefined,
+          `expected ${expected}`,
+        ),
+        `${help}: ${expected}. \`${NO_SETTING}\` removes the setting.`,
+      ),
+    ),
   }).meta({ id: 'HttpSettings' }),
 );
 
@@ -52,6 +63,7 @@ const listingSchema = component('HttpListing', () => ({
       Route: text.describe('Host name and prefix.'),
       Service: z.object({ ID: text, Name: text }),
       Port: port,
+      Options: optional(texts, 'Options of the route, such as `compress`.'),
       Certificate: z.object({
         Source: z
           .enum(['acme', 'secret', 'none', 'plain'])

@@ -2,6 +2,13 @@
 
 import type { Labels } from '../docker/docker-api.ts';
 import { checked, named, type OptionRow, oneOf, type Syntax } from './option.ts';
+import {
+  formatRouteOptions,
+  isOptionItem,
+  parseRouteOptions,
+  ROUTE_OPTION_NAMES,
+  type RouteOptions,
+} from './route-options.ts';
 
 /** Name of the proxy's service, and of the network on which it reaches the routed services. */
 export const HTTP_PROXY_NAME = 'weft-http';
@@ -10,10 +17,17 @@ export const DEFAULT_ACME_DIRECTORY = 'https://acme-v02.api.letsencrypt.org/dire
 /** Start of the manager's warnings about routes. */
 export const HTTP_WARNING = 'http: ';
 
+/** Host of the default route, which gets the requests that no other route matches. */
+export const ANY_HOST = '*';
+
 const ROUTES_MAX = 1_000;
 const HOST_CHARS_MAX = 253;
 const PREFIX_CHARS_MAX = 255;
 const PORT_MAX = 65_535;
+/** Pattern of a route or option in a list. A quote without its partner is an item too. */
+const ITEM = /(?:[^\s,"]|"(?:[^"\\]|\\.)*"|")+/g;
+/** Pattern of a prefix that has swallowed an option behind the wrong separator. */
+const SWALLOWED_OPTION = new RegExp(`:\\d+\\W(?:${ROUTE_OPTION_NAMES.join('|')})=`);
 const ROUTE = /^([^/:]+)(\/.*)?:(\d{1,5})$/;
 const LABEL = '[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?';
 /** Pattern of a host name. The last label has a letter, so no IP address matches. */
@@ -22,8 +36,8 @@ const HOST = new RegExp(`^(?:\\*\\.)?(?:${LABEL}\\.)*(?!\\d+$)${LABEL}$`);
 const PREFIX = /^(?:\/(?!\.\.?(?:\/|$))(?:[\w.~!$&'()+;=:@-]|%[0-9A-Fa-f]{2})+)*$/;
 const GATE = { feature: 'http-routes', checkedBy: 'record' } as const;
 
-export interface HttpRoute {
-  /** Host name in lower case. `*.` stands for exactly one label. */
+export interface HttpRoute extends RouteOptions {
+  /** Host name in lower case, or {@link ANY_HOST}. `*.` stands for exactly one label. */
   readonly host: string;
   /** Whole segments at the start of the path, without a final slash. Empty for all paths. */
   readonly prefix: string;
@@ -33,8 +47,8 @@ export interface HttpRoute {
 
 export const HTTP_OPTION = {
   ...named('http'),
-  flag: '--http <host[/prefix]:port>',
-  expected: `up to ${ROUTES_MAX} routes such as shop.example.com:3000 or *.example.com/api:80`,
+  flag: '--http <host[/prefix]:port[,option]>',
+  expected: `up to ${ROUTES_MAX} routes such as shop.example.com:3000 or *.example.com/api:80,compress`,
   help: 'Route the HTTP requests for this host name to this port of the tasks',
   gate: GATE,
 } as const satisfies OptionRow;
@@ -86,26 +100,45 @@ export function isHttpProxy(labels: Labels = {}): boolean {
 }
 
 /** Returns `HOST[/PREFIX]`, which only one service may have. */
-export function routeName({ host, prefix }: Omit<HttpRoute, 'port'>): string {
+export function routeName({ host, prefix }: Pick<HttpRoute, 'host' | 'prefix'>): string {
   return host + prefix;
 }
 
+/** Checks whether ACME should give a route's host a certificate. */
+export function wantsCertificate({ host, plain }: HttpRoute): boolean {
+  return host !== ANY_HOST && !plain;
+}
+
 export function formatRoutes(routes: readonly HttpRoute[]): string {
-  return routes.map((route) => `${routeName(route)}:${route.port}`).join(',');
+  return routes
+    .flatMap((route) => [`${routeName(route)}:${route.port}`, ...formatRouteOptions(route)])
+    .join(',');
 }
 
 /** Parses a list of routes and drops repeated entries. Throws a RangeError if it is invalid. */
 export function parseRoutes(text = ''): HttpRoute[] {
-  const entries = text.split(/[\s,]+/).filter(Boolean);
+  const entries: { text: string; options: string[] }[] = [];
+  for (const item of text.match(ITEM) ?? []) {
+    const last = entries.at(-1);
+    if (last !== undefined && isOptionItem(item)) last.options.push(item);
+    else entries.push({ text: item, options: [] });
+  }
   if (entries.length > ROUTES_MAX) {
     throw new RangeError(`Cannot use ${entries.length} routes: expected ${ROUTES_MAX} at most`);
   }
   const routes = new Map<string, HttpRoute>();
-  for (const route of entries.map(parseRoute)) {
+  for (const entry of entries) {
+    const route = { ...parseRoute(entry.text), ...parseRouteOptions(entry.options) };
     const name = routeName(route);
-    const { port } = routes.get(name) ?? route;
+    const { port, ...options } = routes.get(name) ?? route;
     if (port !== route.port) {
       throw new RangeError(`Cannot route ${name} to ${port} and ${route.port}: expected one port`);
+    }
+    if (`${formatRouteOptions(options)}` !== `${formatRouteOptions(route)}`) {
+      throw new RangeError(`Cannot use the route ${name} twice: expected one set of options`);
+    }
+    if (route.strip && route.prefix === '') {
+      throw new RangeError(`Cannot use strip for ${name}: expected a route with a prefix`);
     }
     routes.set(name, route);
   }
@@ -125,12 +158,15 @@ function parseRoute(text: string): HttpRoute {
   const refusal = (expected: string): RangeError =>
     new RangeError(`Cannot use the route ${JSON.stringify(text)}: expected ${expected}`);
   const [, given, path = '', digits] = ROUTE.exec(text) ?? [];
+  if (isOptionItem(text) || SWALLOWED_OPTION.test(text)) {
+    throw refusal('a comma between a route and its option, as in shop.example.com:80,compress');
+  }
   if (given === undefined) {
     throw refusal('HOST[/PREFIX]:PORT, such as shop.example.com:3000 or shop.example.com/api:80');
   }
   const host = asciiName(given).replace(/\.$/, '');
-  if (!HOST.test(host) || host.length > HOST_CHARS_MAX) {
-    throw refusal('a host name such as shop.example.com or *.example.com');
+  if (host !== ANY_HOST && (!HOST.test(host) || host.length > HOST_CHARS_MAX)) {
+    throw refusal('a host name such as shop.example.com or *.example.com, or *');
   }
   const prefix = path.replace(/\/$/, '');
   if (!PREFIX.test(prefix) || prefix.length > PREFIX_CHARS_MAX) {

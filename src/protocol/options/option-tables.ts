@@ -7,6 +7,7 @@ import { HOST_OPTIONS } from './host-config-labels.ts';
 import { CERTIFICATE_OPTION, HTTP_OPTION, PROXY_OPTIONS } from './http-routes.ts';
 import { NETWORK_OPTION_ROWS } from './network-options.ts';
 import type { Gate, OptionRow } from './option.ts';
+import { PROXY_SETTINGS } from './proxy-settings.ts';
 import { RUNTIME_OPTION } from './runtimes.ts';
 import { POLICY_ROWS } from './service-policies.ts';
 import { SOCKET_OPTION } from './socket-option.ts';
@@ -30,6 +31,7 @@ export const OPTIONS: Readonly<Record<OptionHolder, readonly OptionRow[]>> = {
     ADDRESS_OPTION,
     HTTP_OPTION,
     ...Object.values(PROXY_OPTIONS),
+    ...Object.values(PROXY_SETTINGS),
     VOLUMES_OPTION,
     ...POLICY_ROWS,
   ],

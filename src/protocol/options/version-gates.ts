@@ -9,6 +9,7 @@ export const FEATURE_NAMES = {
   exec: 'commands in tasks',
   'floating-addresses': 'floating addresses',
   'host-options': 'host options and the networks host and bridge',
+  'http-options': 'options of HTTP routes and of their proxy',
   'http-routes': 'HTTP routes',
   'ingress-replacement': 'the replacement of the ingress network',
   'local-addresses': 'nodes behind NAT',

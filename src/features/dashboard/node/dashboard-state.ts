@@ -10,6 +10,7 @@ import type {
   TaskRow,
   Viewer,
 } from '../../../protocol/dashboard-types.ts';
+import { routesOf } from '../../../protocol/http-protocol.ts';
 import { ingressPortsOf } from '../../../protocol/ingress-ports.ts';
 import type {
   ClusterReport,
@@ -325,7 +326,7 @@ function routeRows(
   });
   const byRoute = Map.groupBy(reported, ({ route, service }) => `${service} ${route}`);
   return services.flatMap(({ name: service, http }) =>
-    (http?.routes ?? []).map((one): RouteRow => {
+    routesOf(http).map((one): RouteRow => {
       const route = routeName(one);
       const parts = byRoute.get(`${service} ${route}`) ?? [];
       // The nodes' periods differ, so only rates add up.

@@ -20,6 +20,7 @@ import {
   PROXY_OPTIONS,
 } from '../../../protocol/options/http-routes.ts';
 import { RUNTIMES } from '../../../protocol/options/runtimes.ts';
+import { givenSettings, SETTING_FLAGS } from './setting-flags.ts';
 
 const CA_BYTES_MAX = 32 * 1024;
 
@@ -41,7 +42,9 @@ const ENABLE_FLAGS = [
   flag('--with-registry-auth', "Send the credentials for the image's registry to the nodes"),
   repeatable('--constraint <expression>', 'Run the proxy only on these nodes', constraint),
   ADDRESS_FLAG,
-  commaList('--from <subnet>', 'Admit only these clients; "any" admits all again', nonEmpty),
+  commaList('--from <subnet>', 'Admit only these clients; "any" admits all again', (text) =>
+    nonEmpty(text.trim()),
+  ),
   ...WAIT_FLAGS,
 ];
 type EnableFlags = Parsed<typeof ENABLE_FLAGS>;
@@ -59,7 +62,7 @@ export function fillHttp(command: WeftCommand, cli: Cli): void {
   command
     .command('enable')
     .description('Run the HTTP proxy on the ports 80 and 443, or change the given settings')
-    .addFlags(ENABLE_FLAGS)
+    .addFlags(ENABLE_FLAGS, SETTING_FLAGS)
     .action((flags: EnableFlags) => enable(cli, flags));
   command
     .command('disable')
@@ -98,6 +101,7 @@ async function enable(cli: Cli, flags: EnableFlags): Promise<void> {
     );
   }
   const body = {
+    ...givenSettings(flags),
     Acme: flags.acme === false ? false : undefined,
     Email: email,
     AcmeDirectory: acmeDirectory,
@@ -124,7 +128,8 @@ async function readRoots({ terminal }: Cli, file: string): Promise<string> {
   return roots;
 }
 
-function routeRow({ Route, Service, Port, Certificate }: HttpListing['Routes'][number]): Row {
+function routeRow(route: HttpListing['Routes'][number]): Row {
+  const { Route, Service, Port, Options = [], Certificate } = route;
   const { Source, Secret, ExpiresAt, Failures, Error: problem = '', NextAttemptAt } = Certificate;
   const none = NextAttemptAt !== undefined && problem === '' ? 'ordering' : 'none';
   const sources = { acme: 'ACME', secret: `secret ${Secret}`, none, plain: 'plain HTTP' };
@@ -134,6 +139,7 @@ function routeRow({ Route, Service, Port, Certificate }: HttpListing['Routes'][n
     Error: problem + next,
     Expires: wholeSeconds(ExpiresAt),
     ID: Route,
+    Options: Options.join(','),
     Port: String(Port),
     Route,
     Service: Service.Name,

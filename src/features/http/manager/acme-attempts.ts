@@ -16,6 +16,7 @@ import {
   nextFailure,
   renewalAtMs,
 } from './acme-schedule.ts';
+import { orderByDns, usesDns } from './dns-orders.ts';
 
 /** Pauses between the steps of an order, which grow unless the CA names one. */
 const POLL_MS = 500;
@@ -81,6 +82,9 @@ export class AcmeAttempts {
     const { state, scope, clock } = this.#term;
     const { directory, roots } = this.#settings;
     const session = { directory, roots, ...account };
+    if (usesDns(state, host)) {
+      return this.#issued(host, await orderByDns(this.#term, this.#client, session, host));
+    }
     const store = (order: NonNullable<CertificateRecord['order']>) =>
       this.#write((draft) =>
         draft.save('certificates', { ...certificateAt(draft, host, directory), order }),

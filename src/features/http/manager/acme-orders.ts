@@ -60,11 +60,9 @@ export class AcmeOrders {
     const { state, clock, writer } = this.#term;
     const nowMs = clock.epochMs();
     const settings = acmeSettingsOf(state);
-    const { byHost, changesAtMs } = hostCertificates(state, nowMs);
+    const chosen = hostCertificates(state, nowMs);
     const hosts = new Set(
-      [...byHost].flatMap(([host, used]) =>
-        settings && needsOrders(host, used, nowMs) ? host : [],
-      ),
+      chosen.byHost.keys().filter((host) => settings && needsOrders(state, chosen, host, nowMs)),
     );
     this.#isWaitingForProxies = false;
     const nextAtMs = settings && this.#startAttempts(settings, [...hosts], nowMs);
@@ -77,7 +75,7 @@ export class AcmeOrders {
         for (const { id } of ended) draft.drop('certificates', id);
       });
     }
-    const times = [changesAtMs, nextAtMs ?? 0, ...unused.map(keptUntilMs)];
+    const times = [chosen.changesAtMs, nextAtMs ?? 0, ...unused.map(keptUntilMs)];
     const atMs = earliestAfter(nowMs, times);
     return Number.isFinite(atMs) ? Math.min(atMs - nowMs, DATE_CHECK_MS) : undefined;
   }

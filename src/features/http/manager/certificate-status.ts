@@ -5,13 +5,11 @@ import type { AcmeFailure } from '../../../manager/state/acme-records.ts';
 import type { StateView } from '../../../manager/state/cluster-state.ts';
 import { HTTP_PROXY_NAME } from '../../../protocol/options/http-routes.ts';
 import { type AcmeSettings, acmeSettingsOf, certificateAt, dueAtMs } from './acme-schedule.ts';
-import { type Candidate, hostCertificates, needsOrders, proxyNodes } from './host-certificates.ts';
+import { hostCertificates, needsOrders, proxyNodes } from './host-certificates.ts';
+import { isExpiring, OWN, ownProblem } from './own-certificates.ts';
 import { httpProxyOf } from './proxy-lookup.ts';
 
-/** A certificate deserves a warning in the last sixth of its life, but no earlier than this. */
-const EXPIRY_WARNING_MS_MAX = 14 * 24 * 3_600_000;
 const RETRY = 'then run "weft http enable"';
-const OWN = 'a secret with the label weft.certificate=true';
 
 export interface CertificateStatus {
   readonly host: string;
@@ -33,16 +31,18 @@ export function certificateStatuses(view: StateView, nowMs: number): Certificate
   const settings = acmeSettingsOf(view);
   const isPlain = settings === undefined && httpProxyOf(view) !== undefined;
   const hasProxy = proxyNodes(view).length > 0;
-  return Array.from(hostCertificates(view, nowMs).byHost, ([host, used]) => {
-    const isOrdered = settings !== undefined && needsOrders(host, used, nowMs);
+  const chosen = hostCertificates(view, nowMs);
+  return Array.from(chosen.byHost, ([host, used]) => {
+    const isPlainHost = chosen.plainHosts.has(host);
+    const isOrdered = settings !== undefined && needsOrders(view, chosen, host, nowMs);
     const orders = isOrdered ? ordersOf(view, host, settings, nowMs) : { failures: 0 };
     const isDue = (orders.nextAttemptAtMs ?? Number.POSITIVE_INFINITY) <= nowMs;
     const error =
       orders.error ??
       (isDue && !hasProxy
         ? `No task of the proxy runs, so no name can be validated: see "weft service ps ${HTTP_PROXY_NAME}".`
-        : ownProblem(host, used, settings !== undefined, nowMs));
-    const absent = isPlain ? 'plain' : 'none';
+        : ownProblem(host, used, settings !== undefined && !isOrdered && !isPlainHost, nowMs));
+    const absent = isPlain || isPlainHost ? 'plain' : 'none';
     return {
       host,
       source: used === undefined ? absent : used.secret === undefined ? 'acme' : 'secret',
@@ -71,10 +71,6 @@ export function certificateWarnings(view: StateView, nowMs: number): string[] {
   });
 }
 
-function isExpiring({ notBeforeMs, notAfterMs }: Candidate, nowMs: number): boolean {
-  return notAfterMs - nowMs < Math.min((notAfterMs - notBeforeMs) / 6, EXPIRY_WARNING_MS_MAX);
-}
-
 function ordersOf(view: StateView, host: string, settings: AcmeSettings, nowMs: number): Orders {
   const { directory, email } = settings;
   const record = certificateAt(view, host, directory);
@@ -90,23 +86,6 @@ function ordersOf(view: StateView, host: string, settings: AcmeSettings, nowMs: 
     ...(failure && { error: explain(failure, host, directory) }),
     nextAttemptAtMs: Math.max(nowMs, dueMs, own?.retryAtMs ?? 0, shared?.retryAtMs ?? 0),
   };
-}
-
-function ownProblem(
-  host: string,
-  used: Candidate | undefined,
-  usesAcme: boolean,
-  nowMs: number,
-): string | undefined {
-  if (used === undefined && usesAcme && host.startsWith('*')) {
-    return `HTTP-01 cannot validate a wildcard: put its certificate into ${OWN}.`;
-  }
-  if (used?.secret === undefined) return undefined;
-  const certificate = `The certificate in secret ${used.secret}`;
-  if (nowMs < used.notBeforeMs) return `${certificate} is not valid yet: check the clocks.`;
-  if (!isExpiring(used, nowMs)) return undefined;
-  const state = used.notAfterMs <= nowMs ? 'has expired' : 'expires soon';
-  return `${certificate} ${state}: put a new one into ${OWN}.`;
 }
 
 function explain({ type, detail }: AcmeFailure, host: string, directory: string): string {

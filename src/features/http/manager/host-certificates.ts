@@ -2,6 +2,7 @@ import type { StateView } from '../../../manager/state/cluster-state.ts';
 import { type Index, subsetOf } from '../../../manager/state/record-indexes.ts';
 import type { NodeRecord } from '../../../manager/state/records.ts';
 import { isLive } from '../../../manager/state/task-states.ts';
+import { wantsCertificate } from '../../../protocol/options/http-routes.ts';
 import {
   isValidAt,
   namesCovering,
@@ -9,6 +10,7 @@ import {
 } from '../../../protocol/pki/site-certificate.ts';
 import type { ContentAssignment } from '../../../protocol/session-protocol.ts';
 import { acmeSettingsOf } from './acme-schedule.ts';
+import { usesDns } from './dns-orders.ts';
 import { httpProxyOf } from './proxy-lookup.ts';
 
 /** Longest rest of a timer that waits for a date. The wall clock may jump meanwhile. */
@@ -29,6 +31,8 @@ export interface Candidate extends SiteCertificate, ContentAssignment {
 export interface HostCertificates {
   /** Certificate in use by routed host name. BOUNDED by the routes. */
   readonly byHost: ReadonlyMap<string, Candidate | undefined>;
+  /** Hosts that get no order, because all their routes are for plain HTTP. */
+  readonly plainHosts: ReadonlySet<string>;
   /** Time at which a certificate begins or ends, so that the choice may change. */
   readonly changesAtMs: number;
 }
@@ -45,7 +49,8 @@ export function hostCertificates(view: StateView, nowMs: number): HostCertificat
   const isOwnOnly = httpProxyOf(view) !== undefined && acmeSettingsOf(view) === undefined;
   const byHost = new Map<string, Candidate | undefined>();
   let changesAtMs = Number.POSITIVE_INFINITY;
-  for (const { host } of [...view.select(ROUTED_SERVICES)].flatMap(({ routes = [] }) => routes)) {
+  const routes = [...view.select(ROUTED_SERVICES)].flatMap(({ routes = [] }) => routes);
+  for (const { host } of routes) {
     const issued = isOwnOnly ? undefined : view.find('certificates', host)?.issued;
     const candidates = namesCovering(host)
       .flatMap((name) => byName.get(name) ?? [])
@@ -56,12 +61,20 @@ export function hostCertificates(view: StateView, nowMs: number): HostCertificat
     for (const atMs of candidates.flatMap((one) => [one.notBeforeMs, one.notAfterMs]))
       if (atMs > nowMs) changesAtMs = Math.min(changesAtMs, atMs);
   }
-  return { byHost, changesAtMs };
+  const secure = new Set(routes.filter(wantsCertificate).map(({ host }) => host));
+  return { byHost, plainHosts: new Set(byHost.keys()).difference(secure), changesAtMs };
 }
 
 /** Checks whether a host relies on ACME. HTTP-01 cannot validate a wildcard. */
-export function needsOrders(host: string, used: Candidate | undefined, nowMs: number): boolean {
-  return !host.startsWith('*') && (used?.secret === undefined || !isValidAt(used, nowMs));
+export function needsOrders(
+  view: StateView,
+  { byHost, plainHosts }: HostCertificates,
+  host: string,
+  nowMs: number,
+): boolean {
+  if (plainHosts.has(host) || (host.startsWith('*') && !usesDns(view, host))) return false;
+  const used = byHost.get(host);
+  return used?.secret === undefined || !isValidAt(used, nowMs);
 }
 
 /** Lists the ready nodes on which a task of the proxy runs. */

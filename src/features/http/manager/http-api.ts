@@ -3,15 +3,10 @@ import { countOf } from '../../../core/phrases.ts';
 import type { ApiContext } from '../../../manager/api/api-context.ts';
 import { contextFor, readRegistryAuth, warningsOf } from '../../../manager/api/service-routes.ts';
 import type { StateView } from '../../../manager/state/cluster-state.ts';
-import type { ServiceRecord } from '../../../manager/state/records.ts';
 import { serveRoutes } from '../../../protocol/http/route-server.ts';
 import { HTTP_ROUTES, type HttpListing } from '../../../protocol/messages/http-messages.ts';
-import {
-  HTTP_OPTION,
-  HTTP_WARNING,
-  readRoutes,
-  routeName,
-} from '../../../protocol/options/http-routes.ts';
+import { HTTP_WARNING, type HttpRoute, routeName } from '../../../protocol/options/http-routes.ts';
+import { formatRouteOptions } from '../../../protocol/options/route-options.ts';
 import { retryOrders } from './acme-schedule.ts';
 import { type CertificateStatus, certificateStatuses } from './certificate-status.ts';
 import { proxyNodes } from './host-certificates.ts';
@@ -55,6 +50,7 @@ function listRoutes(view: StateView, nowMs: number): HttpListing {
       Route: routeName(route),
       Service,
       Port: route.port,
+      ...optionsOf(route),
       Certificate: certificateObject(status),
     })),
   );
@@ -63,6 +59,11 @@ function listRoutes(view: StateView, nowMs: number): HttpListing {
     RunningProxies: proxyNodes(view).length,
     Routes: Routes.sort((a, b) => (a.Route < b.Route ? -1 : 1)),
   };
+}
+
+function optionsOf(route: HttpRoute): { Options?: string[] } {
+  const Options = formatRouteOptions(route);
+  return Options.length === 0 ? {} : { Options };
 }
 
 function certificateObject(
@@ -77,22 +78,4 @@ function certificateObject(
     ...(error && { Error: error }),
     ...(nextAttemptAtMs && { NextAttemptAt: new Date(nextAttemptAtMs).toISOString() }),
   };
-}
-
-export function httpWarnings(
-  view: StateView,
-  { spec, routes }: ServiceRecord,
-  before?: ServiceRecord,
-): string[] {
-  if (routes === undefined && readRoutes(spec.Labels).length > 0) {
-    return [
-      `${HTTP_WARNING}the label ${HTTP_OPTION.label} has no effect until you change it, because an older weft stored it`,
-    ];
-  }
-  const known = new Set(before?.routes?.map(routeName));
-  const hasNew = routes?.some((route) => !known.has(routeName(route)));
-  if (!hasNew || httpProxyOf(view) !== undefined) return [];
-  return [
-    `${HTTP_WARNING}no proxy serves the routes of service ${spec.Name}: run "weft http enable"`,
-  ];
 }

@@ -4,16 +4,17 @@ import type {
   SharedAssignments,
   TermContext,
 } from '../../../manager/orchestration/term.ts';
-import type { ServiceAssignment } from '../../../protocol/session-protocol.ts';
+import { httpAssignment, routesOf } from '../../../protocol/http-protocol.ts';
+import type { ContentAssignment, ServiceAssignment } from '../../../protocol/session-protocol.ts';
 import { acmeSettingsOf } from './acme-schedule.ts';
 import {
-  type Candidate,
   DATE_CHECK_MS,
   type HostCertificates,
   hostCertificates,
   ROUTED_SERVICES,
 } from './host-certificates.ts';
 import { httpProxyOf } from './proxy-lookup.ts';
+import { authSecretsOf } from './route-passwords.ts';
 
 const TABLES = ['secrets', 'certificates', 'acme-accounts'] as const;
 
@@ -51,14 +52,15 @@ export class HttpAssignments implements PartWork {
     if (isSame && nowMs < last.untilMs) return last.result;
     const { byHost, changesAtMs } = hostCertificates(state, nowMs);
     const used = [...byHost.values()].filter((one) => one !== undefined);
+    const authSecrets = authSecretsOf(state);
     const services = new Map(plain.services);
     for (const { id } of [proxy, ...state.select(ROUTED_SERVICES)]) {
       const service = plain.services.get(id);
-      if (service !== undefined) services.set(id, this.#extend(service, byHost));
+      if (service !== undefined) services.set(id, this.#extend(service, byHost, authSecrets));
     }
     const result = {
       services,
-      proxyContents: this.#contentsOf(proxy.id, used),
+      proxyContents: this.#contentsOf(proxy.id, [...used, ...authSecrets.values()]),
     };
     this.#last = { plain, revision, untilMs: changesAtMs, result };
     this.#dates.wake();
@@ -66,7 +68,7 @@ export class HttpAssignments implements PartWork {
   }
 
   /** Keeps the last result if it is equal, because a new one rebuilds the contents of every node. */
-  #contentsOf(serviceId: string, used: readonly Candidate[]): ProxyContents {
+  #contentsOf(serviceId: string, used: readonly ContentAssignment[]): ProxyContents {
     const contents = new Map(used.map(({ id, data }) => [id, () => ({ id, data })]));
     const known = this.#last?.result.proxyContents;
     const isSame =
@@ -76,7 +78,11 @@ export class HttpAssignments implements PartWork {
     return isSame ? known : { serviceId, contents };
   }
 
-  #extend(service: ServiceAssignment, byHost: HostCertificates['byHost']): ServiceAssignment {
+  #extend(
+    service: ServiceAssignment,
+    byHost: HostCertificates['byHost'],
+    authSecrets: ReadonlyMap<string, ContentAssignment>,
+  ): ServiceAssignment {
     const { http, httpProxy } = service;
     if (httpProxy !== undefined) {
       const { state } = this.#term;
@@ -85,15 +91,16 @@ export class HttpAssignments implements PartWork {
       return thumbprint ? { ...service, httpProxy: { ...httpProxy, thumbprint } } : service;
     }
     if (http === undefined) return service;
-    const ids = http.routes.map(({ host }) => byHost.get(host)?.id);
-    const [text, known] = this.#services.get(service) ?? [];
-    if (known !== undefined && text === ids.join()) return known;
-    const routes = http.routes.map((route, at) => {
-      const certificateId = ids[at];
-      return certificateId === undefined ? route : { ...route, certificateId };
+    const ids = routesOf(http).map(({ host, auth = '' }) => {
+      const [certificateId, authId] = [byHost.get(host)?.id, authSecrets.get(auth)?.id];
+      return { ...(certificateId && { certificateId }), ...(authId && { authId }) };
     });
-    const result = { ...service, http: { ...http, routes } };
-    this.#services.set(service, [ids.join(), result]);
+    const text = JSON.stringify(ids);
+    const [knownText, known] = this.#services.get(service) ?? [];
+    if (known !== undefined && knownText === text) return known;
+    const routes = routesOf(http).map((route, at) => ({ ...route, ...ids[at] }));
+    const result = { ...service, http: httpAssignment(http.vip, routes) };
+    this.#services.set(service, [text, result]);
     return result;
   }
 }

@@ -26,6 +26,8 @@ import {
   PROXY_OPTIONS,
 } from '../../../protocol/options/http-routes.ts';
 import { PUBLISH_LABEL } from '../../../protocol/options/port-restrictions.ts';
+import { NO_SETTING } from '../../../protocol/options/proxy-setting.ts';
+import { mapSettings } from '../../../protocol/options/proxy-settings.ts';
 import { RUNTIME_LABEL, runtimeOf } from '../../../protocol/options/runtimes.ts';
 import { POLICIES } from '../../../protocol/options/service-policies.ts';
 import { EMPTY_FILE, PROXY_COMMAND, proxyConfig } from './proxy-config.ts';
@@ -95,6 +97,11 @@ function proxyLabels(spec: ServiceSpec, settings: HttpSettings): Record<string, 
   const directory = labels[PROXY_OPTIONS.directory.label];
   if ((AcmeDirectory ?? directory) !== directory) delete labels[PROXY_OPTIONS.ca.label];
   for (const [name, value] of given) if (value !== undefined) labels[name] = value;
+  mapSettings(({ label }, field) => {
+    const value = settings[field];
+    if (value === NO_SETTING) delete labels[label];
+    else if (value !== undefined) labels[label] = value;
+  });
   const hasChoice =
     labels[PROXY_OPTIONS.proxy.label] === 'no-acme' || PROXY_OPTIONS.email.label in labels;
   if (hasChoice) return labels;

@@ -2,7 +2,7 @@
 
 import { nodeNetworkOf } from '../../../manager/objects/ingress-network.ts';
 import { createNetwork, type NetworkContext } from '../../../manager/objects/networks.ts';
-import { requireFeature } from '../../../manager/objects/node-features.ts';
+import { requireFeature, requireManagerFeature } from '../../../manager/objects/node-features.ts';
 import { isEncrypted } from '../../../manager/spec/network-spec.ts';
 import { usesHostNetwork } from '../../../manager/spec/predefined-networks.ts';
 import { usesHttpNetwork } from '../../../manager/spec/service-rules.ts';
@@ -25,6 +25,8 @@ import {
   routeName,
 } from '../../../protocol/options/http-routes.ts';
 import { ENCRYPTED_OPTION, HOST_REACH_OPTION } from '../../../protocol/options/network-options.ts';
+import { PROXY_SETTINGS } from '../../../protocol/options/proxy-settings.ts';
+import { checkDnsSettings } from './dns-orders.ts';
 import { ROUTED_SERVICES } from './host-certificates.ts';
 
 /** Grants a service its routes, and puts it or the proxy on their network. */
@@ -56,7 +58,7 @@ function admitRoutes(
   spec: ServiceSpec,
   before: Partial<ServiceRecord>,
 ): Pick<ServiceRecord, 'routes'> {
-  checkProxyLabels(spec, before.spec);
+  checkProxyLabels(view, spec, before.spec);
   const { label } = HTTP_OPTION;
   const isUnchanged = spec.Labels?.[label] === before.spec?.Labels?.[label];
   const routes = isUnchanged ? (before.routes ?? []) : parseOrRefuse(spec.Labels?.[label]);
@@ -94,7 +96,11 @@ function misfitOf(spec: ServiceSpec): string | undefined {
   return 'the endpoint mode dnsrr has no load balancer, expected the mode vip';
 }
 
-function checkProxyLabels({ Name, Labels = {} }: ServiceSpec, before?: ServiceSpec): void {
+function checkProxyLabels(
+  view: StateView,
+  { Name, Labels = {} }: ServiceSpec,
+  before?: ServiceSpec,
+): void {
   if (isHttpProxy(before?.Labels) && !isHttpProxy(Labels)) {
     const reason = 'the HTTP proxy needs this label, expected "weft http disable" to remove it';
     throw invalidLabel(PROXY_OPTIONS.proxy.label, reason);
@@ -104,11 +110,18 @@ function checkProxyLabels({ Name, Labels = {} }: ServiceSpec, before?: ServiceSp
     const reason = `only the service ${HTTP_PROXY_NAME} has this label, expected "weft http enable"`;
     throw invalidLabel(PROXY_OPTIONS.proxy.label, reason);
   }
-  for (const { label, parse, expected } of Object.values(PROXY_OPTIONS)) {
+  for (const { label, parse, expected } of Object.values({ ...PROXY_OPTIONS, ...PROXY_SETTINGS })) {
     const text = Labels[label];
     if (text !== undefined && parse(text) === undefined)
       throw invalidLabel(label, `expected ${expected}`);
   }
+  const changed = Object.values(PROXY_SETTINGS).filter(
+    ({ label }) => Labels[label] !== before?.Labels?.[label],
+  );
+  for (const { label, flag, gate } of changed) {
+    if (label in Labels) requireManagerFeature(view, gate.feature, `use ${flag.split(' ')[0]}`);
+  }
+  if (changed.length > 0) checkDnsSettings(view, Labels);
 }
 
 /**

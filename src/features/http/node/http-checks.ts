@@ -5,6 +5,7 @@ import { shortList } from '../../../core/phrases.ts';
 import type { AssignmentCache } from '../../../node/files/assignment-cache.ts';
 import { type EndpointRecord, LISTENS_MAX } from '../../../node/gossip/announcements.ts';
 import type { EndpointIndex } from '../../../node/gossip/endpoint-index.ts';
+import { routesOf } from '../../../protocol/http-protocol.ts';
 import type { FailedCheck } from '../../../protocol/messages/doctor-examination.ts';
 import { routeName } from '../../../protocol/options/http-routes.ts';
 import type { ServiceAssignment } from '../../../protocol/session-protocol.ts';
@@ -28,7 +29,7 @@ export async function checkHttp(deps: HttpChecksDeps): Promise<FailedCheck[]> {
       (names) => `no proxy serves the HTTP routes of ${names}, so run "weft http enable"`,
     );
   }
-  const routes = routed.flatMap(({ http }) => http?.routes ?? []);
+  const routes = routed.flatMap(({ http }) => routesOf(http));
   const bare = routes
     .filter((one) => proxy.httpProxy?.usesAcme && !one.certificateId)
     .map(({ host }) => host);
@@ -95,7 +96,7 @@ function portChecks(
     listened.length === 0
       ? 'make the program listen on 0.0.0.0, or correct the port with --http'
       : `correct the port with --http; the tasks listen on ${shortList(listened.map(String))}`;
-  return [...Map.groupBy(http?.routes ?? [], ({ port }) => port)].flatMap(([port, routes]) => {
+  return [...Map.groupBy(routesOf(http), ({ port }) => port)].flatMap(([port, routes]) => {
     if (tasks.length === 0 || !tasks.every((one) => lacksPort(one, port))) return [];
     return about(
       routes.map(routeName),

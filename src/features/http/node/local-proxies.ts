@@ -2,6 +2,7 @@ import { Selection } from '../../../core/list-changes.ts';
 import type { Loop, Scope } from '../../../core/scope.ts';
 import { KeptDescriptors } from '../../../io/linux/netns-descriptors.ts';
 import type { Node } from '../../../node/node.ts';
+import { routesOf } from '../../../protocol/http-protocol.ts';
 import { HTTP_PROXY_NAME } from '../../../protocol/options/http-routes.ts';
 import type { ServiceAssignment, TaskAssignment } from '../../../protocol/session-protocol.ts';
 import { ProxyRefusal, ProxySocket } from './proxy-socket.ts';
@@ -215,7 +216,7 @@ export class LocalProxies {
     proxy: Proxy,
     services: readonly ServiceAssignment[],
   ): Promise<boolean> {
-    const routes = services.flatMap(({ http }) => http?.routes ?? []);
+    const routes = services.flatMap(({ http }) => routesOf(http));
     const wanted = new Map(routes.map(({ host, certificateId }) => [host, certificateId]));
     if (proxy.certificates === undefined) await socket.abortTransaction();
     const loaded = proxy.certificates ?? new Map((await socket.hosts()).map((host) => [host, '']));

@@ -1,6 +1,6 @@
 import type { Loop, Scope } from '../../../core/scope.ts';
 import type { AssignmentCache } from '../../../node/files/assignment-cache.ts';
-import { NO_ROUTE_ID, ROUTE_TABLE } from '../../../protocol/http-protocol.ts';
+import { NO_ROUTE_ID, ROUTE_TABLE, routesOf } from '../../../protocol/http-protocol.ts';
 import type { RouteCounts } from '../../../protocol/messages/dashboard-messages.ts';
 import { ROUTE_COUNTERS, STATUS_CLASSES } from '../../../protocol/messages/request-counts.ts';
 import { routeName } from '../../../protocol/options/http-routes.ts';
@@ -161,7 +161,7 @@ export class RouteCounters {
     if (services.some(({ httpProxy }) => httpProxy !== undefined)) {
       names.set(NO_ROUTE_ID, NO_ROUTE);
       for (const { name: service, http } of services) {
-        for (const one of http?.routes ?? [])
+        for (const one of routesOf(http))
           names.set(routeId(one), { route: routeName(one), service });
       }
     }

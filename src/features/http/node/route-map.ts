@@ -4,6 +4,7 @@
 import { createHash } from 'node:crypto';
 import type { EndpointIndex } from '../../../node/gossip/endpoint-index.ts';
 import type { ProxyAssignment } from '../../../protocol/http-protocol.ts';
+import { routesOf } from '../../../protocol/http-protocol.ts';
 import { type HttpRoute, routeName } from '../../../protocol/options/http-routes.ts';
 import type { ServiceAssignment } from '../../../protocol/session-protocol.ts';
 
@@ -39,7 +40,7 @@ export class RouteMap {
     const state = `${connections} ${usesAcme}`;
     const known = this.#known.get(service);
     if (known?.state === state) return known.lines;
-    const lines = http.routes.map((route) => {
+    const lines = routesOf(http).map((route) => {
       const scheme = route.certificateId === undefined ? (usesAcme ? 'none' : 'http') : 'https';
       const fields = ['vip', http.vip, route.port, connections, scheme, routeId(route)];
       if (service.balancing?.canary !== undefined) fields.push('canary');

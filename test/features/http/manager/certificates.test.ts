@@ -1,8 +1,9 @@
 // Tests the choice, orders and renewal of certificates, with a test clock and a simulated CA.
 
 import { type Test, test } from 'tap';
+import { acmePart } from '../../../../src/features/http/manager/acme-part.ts';
 import { certificateWarnings } from '../../../../src/features/http/manager/certificate-status.ts';
-import { acmePart, type HTTP_PART } from '../../../../src/features/http/manager/http-part.ts';
+import type { HTTP_PART } from '../../../../src/features/http/manager/http-part.ts';
 import { PARTS } from '../../../../src/features/manager-parts.ts';
 import { type AcmeClient, AcmeError, type AcmeProblem } from '../../../../src/protocol/pki/acme.ts';
 import { FAKE_CERTIFICATES } from '../../../support/manager/fake-certificates.ts';
