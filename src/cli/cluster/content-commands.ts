@@ -6,7 +6,7 @@ import { refused } from '../common/cli-error.ts';
 import { type Cli, forEachTarget, type WeftCommand } from '../common/command.ts';
 import type { Content } from '../common/docker-types.ts';
 import { filterOption, toFilters } from '../common/filters.ts';
-import { choice, type Parsed, repeatable, unsupported } from '../common/flags.ts';
+import { choice, flag, type Parsed, repeatable, unsupported } from '../common/flags.ts';
 import { readInputFile } from '../common/input-file.ts';
 import { label, nonEmpty } from '../common/values.ts';
 import {
@@ -45,12 +45,21 @@ const COLUMNS: Readonly<Record<ContentKind, readonly Column[]>> = {
   ],
 };
 
+const NOW_FLAG = flag(
+  '--now',
+  "Stop serving the secret's certificate at once, also after its removal",
+);
+
 export function fillSecret(command: WeftCommand, cli: Cli): void {
   fill('secret', command, cli);
 }
 
 export function fillConfig(command: WeftCommand, cli: Cli): void {
   fill('config', command, cli);
+}
+
+function warnOn({ terminal }: Cli): (warning: string) => void {
+  return (warning) => terminal.writeError(`Warning: ${warning}\n`);
 }
 
 function fill(kind: ContentKind, command: WeftCommand, cli: Cli): void {
@@ -77,9 +86,10 @@ function fill(kind: ContentKind, command: WeftCommand, cli: Cli): void {
     .alias('remove')
     .description(`Remove one or more ${kind}s`)
     .argument(`<${kind}...>`, 'Name or ID')
-    .action((references: string[]) =>
+    .addFlags(kind === 'secret' ? [NOW_FLAG] : [])
+    .action((references: string[], { now }: { readonly now?: boolean }) =>
       forEachTarget(references, async (reference) => {
-        await cli.client().removeContent(kind, reference);
+        await cli.client().removeContent(kind, reference, warnOn(cli), now);
         cli.terminal.write(`${reference}\n`);
       }),
     );
@@ -103,12 +113,13 @@ function addCreateCommand(kind: ContentKind, command: WeftCommand, cli: Cli): vo
     .addFlags(flags)
     .action(async (name: string, file: string, options: Parsed<typeof flags>) => {
       const data = await readContent(cli, file);
-      const { ID: id } = await cli.client().createContent(kind, {
+      const spec = {
         Name: name,
         Labels: Object.fromEntries(options.label),
         Data: data.toBase64(),
         ...(options.templateDriver ? { Templating: { Name: options.templateDriver } } : {}),
-      });
+      };
+      const { ID: id } = await cli.client().createContent(kind, spec, warnOn(cli));
       const isKnown = (name: string) => kind === 'secret' && name === CERTIFICATE_OPTION.label;
       warnAboutLabels(
         cli.terminal,

@@ -11,6 +11,7 @@ import type {
   SwarmJoinRequest,
   SwarmSpec,
 } from '../../protocol/docker/docker-api.ts';
+import { readWarnings, WARNINGS_HEADER } from '../../protocol/http/warnings-header.ts';
 import { type AnySent, type Output, type Sent, splitRequest } from '../../protocol/route.ts';
 import { SOCKET_DEFAULT } from './agent-paths.ts';
 import type { InitRequest } from './api-types.ts';
@@ -52,6 +53,9 @@ export interface LogsQuery {
   /** Time of the oldest line to return, in seconds since the Unix epoch. */
   readonly since?: number;
 }
+
+/** Receiver of a warning of the manager. */
+type Warn = (warning: string) => void;
 
 type Call<Request extends keyof Api> = Sent<Api[Request]> &
   Pick<HttpRequestOptions, 'timeoutMs' | 'signal'>;
@@ -292,18 +296,36 @@ export class AgentClient {
   }
 
   /** Creates a secret or config and returns its ID. */
-  async createContent(kind: ContentKind, spec: ContentSpec): Promise<{ readonly ID?: string }> {
-    return asObject(await this.#http.json('POST', `/${kind}s/create`, { body: spec }));
+  async createContent(
+    kind: ContentKind,
+    spec: ContentSpec,
+    warn: Warn,
+  ): Promise<{ readonly ID?: string }> {
+    const options = { body: spec, ...warningsTo(warn) };
+    return asObject(await this.#http.json('POST', `/${kind}s/create`, options));
   }
 
   /** Replaces the labels of a secret or config. The agent refuses changes to the data. */
-  async updateContent(kind: ContentKind, content: Content, spec: ContentSpec): Promise<void> {
+  async updateContent(
+    kind: ContentKind,
+    content: Content,
+    spec: ContentSpec,
+    warn: Warn,
+  ): Promise<void> {
     const url = path(`${kind}s`, content.ID ?? '');
-    await this.#update(`${kind} ${content.Spec?.Name}`, url, content, { body: spec });
+    const options = { body: spec, ...warningsTo(warn) };
+    await this.#update(`${kind} ${content.Spec?.Name}`, url, content, options);
   }
 
-  async removeContent(kind: ContentKind, reference: string): Promise<void> {
-    await this.#http.json('DELETE', path(`${kind}s`, reference));
+  /** @param now - True to end the use of a secret's certificate, even without a successor. */
+  async removeContent(
+    kind: ContentKind,
+    reference: string,
+    warn: Warn,
+    now = false,
+  ): Promise<void> {
+    const options = { query: now ? { now: 'true' } : {}, ...warningsTo(warn) };
+    await this.#http.json('DELETE', path(`${kind}s`, reference), options);
   }
 
   tasks(filters: Filters = {}): Promise<Task[]> {
@@ -482,4 +504,12 @@ function asObject<T extends object>(answer: unknown): T {
 export function ignoreRefusal(error: unknown): undefined {
   if (error instanceof HttpError && error.detail.code === 'STATUS') return undefined;
   throw error;
+}
+
+function warningsTo(warn: Warn): HttpRequestOptions {
+  return {
+    onHeaders: (headers) => {
+      for (const warning of readWarnings(headers[WARNINGS_HEADER])) warn(warning);
+    },
+  };
 }

@@ -1,4 +1,4 @@
-import type { ClientRequest, IncomingMessage } from 'node:http';
+import type { ClientRequest, IncomingHttpHeaders, IncomingMessage } from 'node:http';
 import type { Socket } from 'node:net';
 import { pipeline } from 'node:stream/promises';
 import { CodedError } from '../../core/coded-error.ts';
@@ -78,6 +78,8 @@ export interface HttpRequestOptions {
   readonly handshakeTimeoutMs?: number;
   /** After an abort, the call or its response stream throws the abort reason. */
   readonly signal?: AbortSignal;
+  /** Receives the headers of a successful JSON response. */
+  readonly onHeaders?: (headers: IncomingHttpHeaders) => void;
   /** Only an idempotent request without a streamed body may use a pool. */
   readonly pool?: ConnectionPool | undefined;
 }
@@ -128,6 +130,7 @@ export class HttpClient {
    */
   async json(method: string, path: string, options: HttpRequestOptions = {}): Promise<unknown> {
     const response = await this.#sendWithRetries(method, path, options, false);
+    options.onHeaders?.(response.headers);
     const text = await this.#readText(response, REPLY_BYTES_MAX, options.signal);
     if (text.trim() === '') return undefined;
     try {

@@ -15,6 +15,7 @@ import type {
 } from './certificate-worker.ts';
 import { derParts } from './der.ts';
 import { requireStrongKey } from './key-rules.ts';
+import { readOwnBundle } from './own-bundle.ts';
 import { readCertificates } from './pem.ts';
 import { readSiteBundle } from './site-bundle.ts';
 
@@ -36,6 +37,7 @@ export function certificateMaker(idleMs?: number): CertificateMaker {
     crossSign: async (root, by) =>
       (await thread.perform({ kind: 'cross-sign', root, by })).certificate,
     read: readFacts,
+    readOwn: readOwnBundle,
     readSite: (pem) => readSiteBundle(pem).facts,
     check: checkAuthority,
   };

@@ -7,16 +7,24 @@ import {
   passesSwarmLabels,
 } from '../../protocol/http/query-filters.ts';
 import { parseDockerBody } from '../../protocol/http/request-body.ts';
-import { createContent, deleteContent, updateContent } from '../objects/contents.ts';
+import { warningsHeader } from '../../protocol/http/warnings-header.ts';
+import {
+  createContent,
+  deleteContent,
+  dropKeptCertificates,
+  updateContent,
+} from '../objects/contents.ts';
 import { CONTENT_SCHEMAS, CONTENT_TABLES } from '../spec/content-spec.ts';
 import { checkReservedLabels } from '../spec/reserved-labels.ts';
 import { findContent } from '../state/lookup.ts';
-import { recordKey } from '../state/record-keys.ts';
+import type { SecretChange } from '../state/part-rules.ts';
+import { nameKey, recordKey } from '../state/record-keys.ts';
 import type { ContentRecord } from '../state/records.ts';
+import type { Draft } from '../state/state-writer.ts';
 import type { ApiContext } from './api-context.ts';
 import { objectHeader } from './docker-objects.ts';
 import { listResponse, type ObjectSource } from './listings.ts';
-import { checkVersion } from './request-query.ts';
+import { checkVersion, parseFlag } from './request-query.ts';
 
 const FILTERS = ['id', 'label', 'name', 'names'];
 
@@ -27,6 +35,10 @@ export function contentRoutes(app: Hono, context: ApiContext, kind: ContentKind)
   const admission = kind === 'secret' && { secrets: context };
   const read = (body: string) =>
     parseDockerBody(CONTENT_SCHEMAS[kind], body, context.log, { isSecret: true });
+  const changed = (draft: Draft, change: Omit<SecretChange, 'nowMs'>): string[] =>
+    (kind === 'secret' ? context.rules : []).flatMap(
+      (part) => part.secretChanged?.(draft, { ...change, nowMs: clock.epochMs() }) ?? [],
+    );
 
   app.get(`/${table}`, (c) => {
     const filters = parseFilters(c.req.query('filters'), FILTERS);
@@ -42,29 +54,40 @@ export function contentRoutes(app: Hono, context: ApiContext, kind: ContentKind)
   app.post(`/${table}/create`, async (c) => {
     const request = read(await c.req.text());
     checkReservedLabels(kind, request.Labels);
-    const content = await writer.write((draft) =>
-      createContent(draft, kind, request, { ...admission, random, nowMs: clock.epochMs() }),
-    );
-    return c.json({ ID: content.id }, 201);
+    const { id, warnings } = await writer.write((draft) => {
+      const nowMs = clock.epochMs();
+      const after = createContent(draft, kind, request, { ...admission, random, nowMs });
+      return { id: after.id, warnings: changed(draft, { after }) };
+    });
+    return c.json({ ID: id }, 201, warningsHeader(warnings));
   });
 
   app.post(`/${table}/:id/update`, async (c) => {
     const request = read(await c.req.text());
-    await writer.write((draft) => {
-      const content = findContent(draft, kind, c.req.param('id'));
-      checkReservedLabels(kind, request.Labels, content.spec.Labels);
-      updateContent(draft, kind, content, { ...admission, request, nowMs: clock.epochMs() });
+    const warnings = await writer.write((draft) => {
+      const before = findContent(draft, kind, c.req.param('id'));
+      checkReservedLabels(kind, request.Labels, before.spec.Labels);
+      const nowMs = clock.epochMs();
+      const after = updateContent(draft, kind, before, { ...admission, request, nowMs });
       // As in Docker, a forbidden change is reported before an outdated version.
-      checkVersion(c.req.query('version'), state.revisionOf(recordKey(table, content.id)));
+      checkVersion(c.req.query('version'), state.revisionOf(recordKey(table, before.id)));
+      return changed(draft, { before, after });
     });
-    return c.body(null, 200);
+    return c.body(null, 200, warningsHeader(warnings));
   });
 
   app.delete(`/${table}/:id`, async (c) => {
-    await writer.write((draft) => {
-      deleteContent(draft, kind, findContent(draft, kind, c.req.param('id')));
+    const reference = c.req.param('id');
+    const isFinal = kind === 'secret' && parseFlag(c.req.query('now'), 'now');
+    const warnings = await writer.write((draft) => {
+      const hasName = draft.has(nameKey(table, reference));
+      if (isFinal && !hasName && dropKeptCertificates(draft, reference)) return [];
+      const before = findContent(draft, kind, reference);
+      deleteContent(draft, kind, before);
+      if (isFinal) dropKeptCertificates(draft, before.spec.Name);
+      return changed(draft, { before, isFinal });
     });
-    return c.body(null, 204);
+    return c.body(null, 204, warningsHeader(warnings));
   });
 }
 

@@ -8,6 +8,7 @@ import { Hono } from 'hono';
 import { boundedMessage } from '../../protocol/http/http-errors.ts';
 import { ManagerError } from '../../protocol/http/manager-error.ts';
 import { serveRoutes } from '../../protocol/http/route-server.ts';
+import { readWarnings, WARNINGS_HEADER } from '../../protocol/http/warnings-header.ts';
 import {
   DRY_RUN_ROUTES,
   type DryRunChange,
@@ -123,6 +124,6 @@ class DryRun {
     const response = await this.#routes.request(`/${table}/${path}`, { method: 'POST', body });
     const answer: Answer = JSON.parse((await response.text()) || '{}');
     if (Action === 'create') this.#ids.set(ID, answer.ID ?? answer.Id);
-    this.warnings.push(...(answer.Warnings ?? []));
+    this.warnings.push(...(answer.Warnings ?? readWarnings(response.headers.get(WARNINGS_HEADER))));
   }
 }

@@ -55,7 +55,7 @@ export function updateContent(
   kind: ContentKind,
   content: ContentRecord,
   change: { readonly request: ContentRequest } & Omit<ContentContext, 'random'>,
-): void {
+): ContentRecord {
   const { Name, Labels = {}, Data } = change.request;
   const data = readData(Data);
   if (Name !== content.spec.Name || (data !== undefined && data !== content.spec.Data)) {
@@ -66,17 +66,21 @@ export function updateContent(
   }
   const spec = { ...content.spec, Labels };
   const { certificate: _, ...record } = content;
-  const own = change.secrets && admitSecret(draft, spec, change.secrets);
-  draft.save(CONTENT_TABLES[kind], { ...record, spec, updatedAtMs: change.nowMs, ...own });
+  const own = change.secrets && admitSecret(draft, spec, change.secrets, content);
+  const updated = { ...record, spec, updatedAtMs: change.nowMs, ...own };
+  draft.save(CONTENT_TABLES[kind], updated);
+  return updated;
 }
 
 function admitSecret(
   draft: Draft,
   spec: ContentSpec,
   { rules, certificates }: NonNullable<ContentContext['secrets']>,
+  before?: SecretRecord,
 ): Pick<SecretRecord, 'certificate'> {
   const fields: Pick<SecretRecord, 'certificate'> = {};
-  for (const part of rules) Object.assign(fields, part.admitSecret?.(draft, spec, certificates));
+  for (const part of rules)
+    Object.assign(fields, part.admitSecret?.(draft, spec, certificates, before));
   return fields;
 }
 
@@ -95,6 +99,13 @@ export function deleteContent(draft: Draft, kind: ContentKind, content: ContentR
   const table = CONTENT_TABLES[kind];
   draft.delete(nameKey(table, content.spec.Name));
   draft.drop(table, content.id);
+}
+
+/** Deletes the certificates that outlive secrets of this name. Returns false if there is none. */
+export function dropKeptCertificates(draft: Draft, secret: string): boolean {
+  const kept = [...draft.all('kept-certificates')].filter((one) => one.secret === secret);
+  for (const { id } of kept) draft.drop('kept-certificates', id);
+  return kept.length > 0;
 }
 
 function usesContent(service: ServiceRecord, kind: ContentKind, id: string): boolean {

@@ -65,6 +65,7 @@ export class ClusterState implements StateView {
     'address-pools': new Map(),
     volumes: new Map(),
     disks: new Map(),
+    'kept-certificates': new Map(),
     certificates: new Map(),
     'acme-accounts': new Map(),
   };

@@ -38,6 +38,15 @@ export interface FeatureUse {
   readonly joinRefusal?: string;
 }
 
+/** Creation, relabeling or removal of a secret. */
+export interface SecretChange {
+  readonly before?: SecretRecord;
+  readonly after?: SecretRecord;
+  /** True if nothing of a removed secret may stay in use. */
+  readonly isFinal?: boolean;
+  readonly nowMs: number;
+}
+
 /** Rules of a part for the cluster state. They run in transactions, so they have no side effects. */
 export interface PartRules {
   /**
@@ -57,12 +66,19 @@ export interface PartRules {
     view: StateView,
     service: Pick<ServiceRecord, 'spec' | 'ports' | 'networkIds'> & ServiceGrant['fields'],
   ): void;
-  /** Checks a new or relabeled secret, and returns fields of its record. Throws like `admit`. */
+  /**
+   * Checks a new or relabeled secret, and returns fields of its record. Throws like `admit`.
+   *
+   * @param before - Current record. Undefined for a new secret.
+   */
   admitSecret?(
     view: StateView,
     spec: ContentSpec,
     certificates: CertificateMaker,
+    before?: SecretRecord,
   ): Pick<SecretRecord, 'certificate'>;
+  /** Follows a change that `draft` already has. Returns warnings for the user, in ASCII. */
+  secretChanged?(draft: Draft, change: SecretChange): string[];
   /** Lists the features of nodes that the part's records need. */
   inUse?(view: StateView): Iterable<FeatureUse>;
 }

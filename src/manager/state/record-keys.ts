@@ -9,6 +9,7 @@ import type {
   ConfigRecord,
   DiscoveredRecord,
   GossipKeyRing,
+  KeptCertificateRecord,
   LeaseRecord,
   NetworkRecord,
   NodeRecord,
@@ -36,6 +37,7 @@ export interface Tables {
   readonly 'address-pools': FloatingPoolRecord;
   readonly volumes: VolumeRecord;
   readonly disks: DiskRecord;
+  readonly 'kept-certificates': KeptCertificateRecord;
   readonly certificates: CertificateRecord;
   readonly 'acme-accounts': AcmeAccountRecord;
 }
@@ -54,6 +56,7 @@ const TABLE_NAMES: readonly TableName[] = [
   'address-pools',
   'volumes',
   'disks',
+  'kept-certificates',
   'certificates',
   'acme-accounts',
 ];

@@ -22,7 +22,7 @@ import type { EncryptionMode } from '../../protocol/options/encryption-mode.ts';
 import type { HttpRoute } from '../../protocol/options/http-routes.ts';
 import type { PortRestriction } from '../../protocol/options/port-restrictions.ts';
 import type { RootAuthority } from '../../protocol/pki/authority.ts';
-import type { SiteCertificate } from '../../protocol/pki/site-certificate.ts';
+import type { OwnCertificate } from '../../protocol/pki/site-certificate.ts';
 import type { Recovery } from '../../protocol/recovery.ts';
 import type { ReportedManagerState } from '../../protocol/reported-states.ts';
 import type {
@@ -266,12 +266,21 @@ export interface LeaseRecord extends ObjectRecord, NetworkAddress {
 export interface ContentRecord extends ObjectRecord {
   readonly spec: ContentSpec;
   /** Present if the HTTP proxy may use the secret. Older versions stored its label as plain text. */
-  readonly certificate?: SiteCertificate;
+  readonly certificate?: OwnCertificate;
 }
 /** A secret. The leader sends the data only to nodes whose tasks use the secret. */
 export type SecretRecord = ContentRecord;
 /** A config. Unlike a secret's data, a config's data is visible to every API client. */
 export type ConfigRecord = ContentRecord;
+
+/** Certificate of a removed secret, which serves until it has a successor. Older versions ignore it. */
+export interface KeptCertificateRecord extends OwnCertificate {
+  /** ID of the content, which the nodes already have. */
+  readonly id: string;
+  /** Name that the secret had. */
+  readonly secret: string;
+  readonly data: string;
+}
 
 /** Addresses of a service or task on one network. */
 export interface NetworkAddress {

@@ -1,5 +1,5 @@
 import type { NodeIdentity } from './node-identity.ts';
-import type { SiteCertificate } from './site-certificate.ts';
+import type { OwnBundle, SiteCertificate } from './site-certificate.ts';
 
 /** Root CA certificate and its private key, both in PEM. The key is secret. */
 export interface RootAuthority {
@@ -40,6 +40,8 @@ export interface CertificateMaker {
   crossSign(root: RootAuthority, by: RootAuthority): Promise<string>;
   /** @throws {Error} if `certificate` is not a PEM certificate */
   read(certificate: string): CertificateFacts;
+  /** @throws {RangeError} unless the bytes of a secret have a chain and key that clients accept */
+  readOwn(bytes: string): OwnBundle;
   /** @throws {RangeError} unless `pem` has a site's certificate chain and its key */
   readSite(pem: string): SiteCertificate;
   /** @throws {Error} if `root` cannot sign certificates, or its key does not match */

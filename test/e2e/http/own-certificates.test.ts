@@ -8,6 +8,7 @@ import { ProxySocket } from '../../../src/features/http/node/proxy-socket.ts';
 import { KeptDescriptors } from '../../../src/io/linux/netns-descriptors.ts';
 import {
   createCertificateSecret,
+  intermediateCa,
   SITE_ROOT,
   siteCertificate,
 } from '../../support/http/site-certificates.ts';
@@ -44,10 +45,11 @@ test('the proxy serves certificates from secrets', {
 
   const shop = await siteCertificate(['SHOP.test', 'z.test']);
   const blog = await siteCertificate(['*.blog.test']);
-  const hash = 'SHA-1';
+  // The manager checks only the signature of a site's own certificate.
+  const issuer = await intermediateCa('Weak CA', { hash: 'SHA-1' });
   t.equal(await store('shop', shop.key + SITE_ROOT + shop.certificate), '', 'no warning');
-  await store('weak', (await siteCertificate(['weak.test'], { hash })).pem);
-  await store('blog', `subject=blog\n\n${blog.pem}`.replaceAll('\n', '\r\n'));
+  await store('weak', (await siteCertificate(['weak.test'], { issuer })).pem);
+  await store('blog', `subject=blog\n\n${blog.pem}`.replaceAll('\n', '\r\r\n  '));
   const routes = HOSTS.map((host) => `${host}:${SITE_PORT}`).join();
   await createSite(manager, 'shop', '--http', routes, '--constraint', 'node.role==worker');
   await manager.weft('http', 'enable', '--runtime', 'process', '--no-acme');
@@ -72,7 +74,10 @@ test('the proxy serves certificates from secrets', {
   await t.test('a new secret replaces a certificate, and closes no connection', async (t) => {
     const socket = await client.webSocket('https://shop.test/ws');
     const notBeforeMs = Date.now() - 1_000;
-    const tooWeak = await siteCertificate(['shop.test'], { notBeforeMs: notBeforeMs - 9e4, hash });
+    const tooWeak = await siteCertificate(['shop.test'], {
+      notBeforeMs: notBeforeMs - 9e4,
+      issuer,
+    });
     await store('too-weak', tooWeak.pem);
     await worker.shows(/The certificate of shop\.test is not in use/, 'status');
     await served('shop.test', shop.serial);
@@ -128,7 +133,10 @@ test('the proxy serves certificates from secrets', {
   });
 
   await t.test('a removed secret takes its wildcard away', async (t) => {
-    await manager.weft('secret', 'rm', 'blog');
+    t.match(
+      (await manager.weft('secret', 'rm', 'blog')).stderr,
+      /plain HTTP replaces HTTPS for \*\.blog/,
+    );
     await served('b.blog.test', undefined);
     t.equal((await client.certificate('z.test')).serialNumber, shop.serial);
   });

@@ -5,6 +5,7 @@ import { isIP } from 'node:net';
 import { join } from 'node:path';
 import {
   BasicConstraintsExtension,
+  type Extension,
   SubjectAlternativeNameExtension,
   X509CertificateGenerator,
 } from '@peculiar/x509';
@@ -20,7 +21,7 @@ const ALGORITHM = { name: 'ECDSA', namedCurve: 'P-256', hash: 'SHA-256' };
 const ISSUER = 'CN=Test CA';
 const ROOT_KEYS = await crypto.subtle.generateKey(ALGORITHM, false, ['sign', 'verify']);
 
-/** Root certificate in PEM, which has signed all that {@link siteCertificate} returns. */
+/** Root certificate in PEM, with which {@link siteCertificate} signs by default. */
 export const SITE_ROOT: string = `${await X509CertificateGenerator.createSelfSigned({
   name: ISSUER,
   keys: ROOT_KEYS,
@@ -32,10 +33,42 @@ export const SITE_ROOT: string = `${await X509CertificateGenerator.createSelfSig
 export interface TestCertificate {
   readonly certificate: string;
   readonly key: string;
-  /** Certificate and key in one text. */
+  /** Certificate, its issuer and key in one text. */
   readonly pem: string;
   /** Serial number, as `getPeerCertificate` spells it. */
   readonly serial: string;
+}
+
+export interface TestIssuer {
+  readonly name: string;
+  readonly certificate: string;
+  readonly key: CryptoKey;
+}
+
+const ROOT: TestIssuer = { name: ISSUER, certificate: SITE_ROOT, key: ROOT_KEYS.privateKey };
+
+/** Creates an intermediate CA, which by default is valid for a year. */
+export async function intermediateCa(
+  name: string,
+  options: {
+    readonly issuer?: TestIssuer;
+    readonly notAfterMs?: number;
+    readonly hash?: string;
+  } = {},
+): Promise<TestIssuer> {
+  const { issuer = ROOT, notAfterMs = Date.now() + 365 * DAY_MS, hash = ALGORITHM.hash } = options;
+  const keys = await crypto.subtle.generateKey(ALGORITHM, false, ['sign', 'verify']);
+  const certificate = await X509CertificateGenerator.create({
+    subject: `CN=${name}`,
+    issuer: issuer.name,
+    notBefore: new Date(notAfterMs - 730 * DAY_MS),
+    notAfter: new Date(notAfterMs),
+    publicKey: keys.publicKey,
+    signingKey: issuer.key,
+    signingAlgorithm: { ...ALGORITHM, hash },
+    extensions: [new BasicConstraintsExtension(true, undefined, true)],
+  });
+  return { name: `CN=${name}`, certificate: `${certificate}\n`, key: keys.privateKey };
 }
 
 /** Issues a certificate, which by default has an EC key and is valid for 90 days. */
@@ -45,26 +78,30 @@ export async function siteCertificate(
     readonly notBeforeMs?: number;
     readonly notAfterMs?: number;
     readonly hash?: string;
+    readonly issuer?: TestIssuer;
+    readonly extensions?: readonly Extension[];
     readonly keys?: { readonly publicKey: KeyObject; readonly privateKey: KeyObject };
   } = {},
 ): Promise<TestCertificate> {
   const { notBeforeMs = Date.now() - DAY_MS, notAfterMs = notBeforeMs + 90 * DAY_MS } = options;
   const { keys = generateKeyPairSync('ec', { namedCurve: 'P-256' }) } = options;
+  const { issuer = ROOT, extensions = [] } = options;
   const serial = `1${randomBytes(8).toString('hex').slice(1)}`.toUpperCase();
   const dnsNames = names.map((value) => ({ type: isIP(value) ? 'ip' : 'dns', value }) as const);
   const certificate = `${await X509CertificateGenerator.create({
     serialNumber: serial,
     subject: 'CN=Test site',
-    issuer: ISSUER,
+    issuer: issuer.name,
     notBefore: new Date(notBeforeMs),
     notAfter: new Date(notAfterMs),
     publicKey: keys.publicKey.export({ type: 'spki', format: 'der' }),
-    signingKey: ROOT_KEYS.privateKey,
+    signingKey: issuer.key,
     signingAlgorithm: { ...ALGORITHM, hash: options.hash ?? ALGORITHM.hash },
-    extensions: names.length === 0 ? [] : [new SubjectAlternativeNameExtension(dnsNames)],
+    extensions:
+      names.length === 0 ? [] : [new SubjectAlternativeNameExtension(dnsNames), ...extensions],
   })}\n`;
   const key = keys.privateKey.export({ type: 'pkcs8', format: 'pem' }).toString();
-  return { certificate, key, pem: certificate + key, serial };
+  return { certificate, key, pem: certificate + issuer.certificate + key, serial };
 }
 
 /** Stores a PEM text as a secret that the HTTP proxy uses. */

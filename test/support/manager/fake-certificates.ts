@@ -1,3 +1,4 @@
+import { readOwnBundle } from '../../../src/io/pki/own-bundle.ts';
 import { readSiteBundle } from '../../../src/io/pki/site-bundle.ts';
 import { sha256 } from '../../../src/io/system.ts';
 import type { CertificateMaker, RootAuthority } from '../../../src/protocol/pki/authority.ts';
@@ -49,6 +50,7 @@ export function fakeChain(text: string): readonly FakeCertificate[] {
  * connections.
  */
 export const FAKE_CERTIFICATES: CertificateMaker = {
+  readOwn: readOwnBundle,
   readSite: (pem) => readSiteBundle(pem).facts,
   newRoot: async (nowMs) => {
     roots += 1;

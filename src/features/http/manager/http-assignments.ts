@@ -16,7 +16,7 @@ import {
 import { httpProxyOf } from './proxy-lookup.ts';
 import { authSecretsOf } from './route-passwords.ts';
 
-const TABLES = ['secrets', 'certificates', 'acme-accounts'] as const;
+const TABLES = ['secrets', 'certificates', 'kept-certificates', 'acme-accounts'] as const;
 
 type Shared = Pick<SharedAssignments, 'services' | 'proxyContents'>;
 type ProxyContents = NonNullable<Shared['proxyContents']>;

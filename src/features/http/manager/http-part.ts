@@ -4,7 +4,8 @@ import { httpNetworkOf } from '../../../manager/state/lookup.ts';
 import { certificateStatuses, certificateWarnings } from './certificate-status.ts';
 import { httpRoutes } from './http-api.ts';
 import { HttpAssignments } from './http-assignments.ts';
-import { ownCertificate } from './own-certificates.ts';
+import { KeptCertificates } from './kept-certificates.ts';
+import { chainWarnings, ownCertificate, ownCertificateChanged } from './own-certificates.ts';
 import { httpProxyOf } from './proxy-lookup.ts';
 import { admitToProxy } from './route-rules.ts';
 import { httpWarnings } from './route-warnings.ts';
@@ -16,6 +17,7 @@ export const HTTP_PART = {
     const { state, clock } = term;
     const assignments = new HttpAssignments(term);
     return {
+      kept: new KeptCertificates(term),
       assign: (plain: SharedAssignments) => assignments.assign(plain),
       /** Lists the routed hosts, while the proxy exists. */
       certificates: () => (httpProxyOf(state) ? certificateStatuses(state, clock.epochMs()) : []),
@@ -24,10 +26,11 @@ export const HTTP_PART = {
   routes: httpRoutes,
   admit: admitToProxy,
   admitSecret: ownCertificate,
+  secretChanged: ownCertificateChanged,
   inUse: (view) =>
     httpNetworkOf(view)
       ? [{ feature: 'http-routes', user: 'HTTP routes', joinRefusal: 'with HTTP routes' }]
       : [],
   warnings: httpWarnings,
-  problems: certificateWarnings,
+  problems: (view, nowMs) => [...certificateWarnings(view, nowMs), ...chainWarnings(view, nowMs)],
 } as const satisfies ManagerPart;

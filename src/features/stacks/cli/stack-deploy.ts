@@ -135,7 +135,7 @@ export class StackDeployment {
   /** Only warns about a refusal, because the deployment itself has succeeded. */
   async #removeVersion({ kind, content: { ID = '', Spec } }: Version): Promise<void> {
     this.#print(`Removing ${kind} ${Spec?.Name}`);
-    await this.#client.removeContent(kind, ID).catch((error: unknown) => {
+    await this.#client.removeContent(kind, ID, this.#warn).catch((error: unknown) => {
       if (!isExpected(error)) throw error;
       this.#warn(`Cannot remove ${kind} ${Spec?.Name}: ${error.message}`);
     });
@@ -170,7 +170,7 @@ export class StackDeployment {
         const current = existing === undefined ? change : { ...change, existing };
         deployed.push(await this.#deployService(current, bindReferences(change.spec, ids)));
       } else if (change.action === 'update') {
-        await this.#client.updateContent(change.kind, change.existing, change.spec);
+        await this.#client.updateContent(change.kind, change.existing, change.spec, this.#warn);
       } else {
         const name = change.spec.Name;
         this.#print(`Creating ${change.kind} ${name}`);
@@ -206,7 +206,7 @@ export class StackDeployment {
   /** Creates a network, secret or config, and returns its ID. */
   async #create(change: Exclude<StackChange, { kind: 'service' }>): Promise<string | undefined> {
     if (change.kind !== 'network') {
-      return (await this.#client.createContent(change.kind, change.spec)).ID;
+      return (await this.#client.createContent(change.kind, change.spec, this.#warn)).ID;
     }
     const { Id: id, Warning: warning } = await this.#client.createNetwork(change.spec);
     if (warning) this.#warn(warning);
@@ -245,7 +245,7 @@ export class StackDeployment {
     this.#terminal.write(`${text}\n`);
   }
 
-  #warn(text: string): void {
+  readonly #warn = (text: string): void => {
     this.#terminal.writeError(`Warning: ${text}\n`);
-  }
+  };
 }

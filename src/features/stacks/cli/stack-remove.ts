@@ -33,6 +33,7 @@ export async function removeStack(
     terminal.writeError(`Nothing found in stack: ${stack}\n`);
     return;
   }
+  const warn = (warning: string): void => terminal.writeError(`Warning: ${warning}\n`);
   const steps: Step[] = [
     ...services.map((service) => ({
       label: `service ${service.Spec?.Name}`,
@@ -40,11 +41,11 @@ export async function removeStack(
     })),
     ...secrets.map((secret) => ({
       label: `secret ${secret.Spec?.Name}`,
-      remove: () => client.removeContent('secret', secret.ID ?? ''),
+      remove: () => client.removeContent('secret', secret.ID ?? '', warn),
     })),
     ...configs.map((config) => ({
       label: `config ${config.Spec?.Name}`,
-      remove: () => client.removeContent('config', config.ID ?? ''),
+      remove: () => client.removeContent('config', config.ID ?? '', warn),
     })),
   ];
   await removeEach(terminal, steps);

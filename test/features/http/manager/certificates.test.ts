@@ -71,9 +71,10 @@ function bundle(names: readonly string[], notBeforeMs: number, lifeMs: number): 
 async function start(t: Test, ...hosts: string[]) {
   const ca = new FakeCa();
   const readSite = (pem: string) => JSON.parse(pem.replace(/\n.*/s, ''));
+  const readOwn = (pem: string) => ({ certificate: readSite(pem), isPlainPem: true });
   const deps = {
     parts: [...PARTS, acmePart(ca)],
-    certificates: { ...FAKE_CERTIFICATES, readSite },
+    certificates: { ...FAKE_CERTIFICATES, readSite, readOwn },
   };
   const lab = await ManagerLab.start({ deps });
   t.teardown(() => lab.stop());

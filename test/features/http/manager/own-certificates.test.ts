@@ -1,7 +1,21 @@
-import { createPrivateKey, generateKeyPairSync } from 'node:crypto';
+import 'reflect-metadata';
+import { execFileSync } from 'node:child_process';
+import { createPrivateKey, generateKeyPairSync, X509Certificate } from 'node:crypto';
+import {
+  ExtendedKeyUsage,
+  ExtendedKeyUsageExtension,
+  Extension,
+  KeyUsageFlags,
+  KeyUsagesExtension,
+} from '@peculiar/x509';
 import { test } from 'tap';
+import { readOwnBundle } from '../../../../src/io/pki/own-bundle.ts';
 import { readSiteBundle } from '../../../../src/io/pki/site-bundle.ts';
-import { SITE_ROOT, siteCertificate } from '../../../support/http/site-certificates.ts';
+import {
+  intermediateCa,
+  SITE_ROOT,
+  siteCertificate,
+} from '../../../support/http/site-certificates.ts';
 import { cluster } from '../../../support/manager/manager-cluster.ts';
 
 const Labels = { 'weft.certificate': 'true' };
@@ -15,12 +29,83 @@ test('a bundle may have any order, and any form of key', async (t) => {
   t.same(facts.names, ['a.test', '*.b.test']);
 });
 
+test('a bundle is read as people save and paste it', async (t) => {
+  const { certificate, key, pem } = await siteCertificate(['a.test']);
+  const wide = (text: string) => Buffer.from(`\ufeff${text.replaceAll('\n', '\r\n')}`, 'utf16le');
+  const forms = {
+    'UTF-16': wide(pem).toString('latin1'),
+    'UTF-16 with the high byte first': wide(pem).swap16().toString('latin1'),
+    'UTF-16 after UTF-8': certificate + SITE_ROOT + wide(key).toString('latin1'),
+    indented: pem.replaceAll(/^/gm, ' \t'),
+    'doubled line ends': pem.replaceAll('\n', '\r\r\n\n'),
+    'one line': pem.replaceAll('\n', ''),
+    'one line with spaces': pem.replaceAll('\n', ' '),
+    'a string of JSON': JSON.stringify(pem.replaceAll('\n', '\r\n')),
+  };
+  for (const [name, text] of Object.entries(forms))
+    t.has(readOwnBundle(text), { certificate: { data: btoa(pem) }, isPlainPem: false }, name);
+  const twice = (pem + pem).replaceAll('\n', '\r\n');
+  t.has(readOwnBundle(twice), { certificate: { data: btoa(pem) }, isPlainPem: true });
+  t.notOk(readOwnBundle(pem).certificate.data, 'no second copy');
+});
+
+test('a chain follows the order of signing, and its gaps are found', async (t) => {
+  const upper = await intermediateCa('Upper');
+  const issuer = await intermediateCa('Lower', { issuer: upper });
+  const { certificate, key } = await siteCertificate(['a.test'], { issuer });
+  const namesake = (await intermediateCa('Lower', { issuer: upper })).certificate;
+  const chain = [certificate, issuer.certificate, upper.certificate, SITE_ROOT];
+  const mixed = [namesake, ...chain.toReversed(), issuer.certificate, key];
+  t.equal(readSiteBundle(mixed.join('')).pem, [...chain, namesake, key].join(''));
+
+  const missing = (...parts: string[]) => readOwnBundle(parts.join('')).certificate.missingIssuer;
+  t.equal(missing(certificate, key), 'Lower');
+  t.equal(missing(certificate, namesake, upper.certificate, SITE_ROOT, key), 'Lower');
+  t.equal(missing(certificate, issuer.certificate, key), undefined, 'a private root is not needed');
+  const stale = await intermediateCa('Stale', { notAfterMs: Date.now() - 9 * 86_400_000 });
+  t.equal(missing((await siteCertificate(['a.test'], { issuer: stale })).pem), 'Stale');
+  const extensions = [new Extension('1.3.6.1.4.1.11129.2.4.2', false, Uint8Array.of(4, 0))];
+  const logged = await siteCertificate(['a.test'], { issuer, extensions });
+  t.equal(missing(logged.pem), 'Upper', "a public CA's chain must reach a root");
+  t.equal(missing(logged.pem, upper.certificate, SITE_ROOT), undefined);
+});
+
+test('a key that only some clients accept is noted', async (t) => {
+  const keys = generateKeyPairSync('ed25519');
+  const { pem } = await siteCertificate(['a.test'], { keys });
+  t.equal(readOwnBundle(pem).certificate.rareKey, 'ed25519');
+});
+
+test('a stored certificate stays in use, although a new one would be refused', async (t) => {
+  const { lab } = await cluster(t, 0);
+  const { pem } = await siteCertificate(['a.test'], { hash: 'SHA-1' });
+  const { ID } = (await lab.post('/secrets/create', { Name: 'old', Data: btoa(pem) })).body;
+  const record = lab.manager.state.find('secrets', ID);
+  const certificate = readSiteBundle(pem).facts;
+  const value = JSON.parse(
+    JSON.stringify({ ...record, certificate, spec: { ...record?.spec, Labels } }),
+  );
+  const { revision } = await lab.store.transact([], [{ kind: 'put', key: `secrets/${ID}`, value }]);
+  await lab.manager.state.reached(revision);
+  const Spec = { Name: 'old', Labels: { ...Labels, team: 'shop' } };
+  t.has(await lab.post(`/secrets/${ID}/update?version=${revision}`, Spec), { status: 200 });
+  t.same(lab.manager.state.find('secrets', ID)?.certificate, certificate);
+});
+
 test('the manager refuses a certificate that the proxy cannot use', async (t) => {
   const { lab } = await cluster(t, 0);
   const { certificate, key, pem } = await siteCertificate(['a.test']);
   const other = await siteCertificate([]);
   const locked = (type: 'pkcs8' | 'sec1') =>
     createPrivateKey(key).export({ type, format: 'pem', cipher: 'aes-128-cbc', passphrase: 'x' });
+  const issued = async (options: Parameters<typeof siteCertificate>[1]) =>
+    (await siteCertificate(['a.test'], options)).pem;
+  const file = `${t.testdir({ 'site.pem': pem })}/site.pem`;
+  const openssl = (line: string) =>
+    execFileSync('openssl', [...line.split(' '), file], { encoding: 'latin1' });
+  const roots = await Promise.all(
+    Array.from({ length: 40 }, (_, at) => intermediateCa(`CA ${at}`)),
+  );
   const cases: [string, RegExp][] = [
     [key, /it has no certificate/],
     [certificate, /it has no private key/],
@@ -39,7 +124,24 @@ test('the manager refuses a certificate that the proxy cannot use', async (t) =>
       ).pem,
       /has 1024 bits, expected at least 2048/,
     ],
-    [pem + SITE_ROOT.repeat(40), /bytes, expected 15000 at most/],
+    [pem + roots.map((one) => one.certificate).join(''), /bytes, expected 15000 at most/],
+    [
+      await issued({ keys: generateKeyPairSync('ec', { namedCurve: 'secp256k1' }) }),
+      /type secp256k1/,
+    ],
+    [await issued({ hash: 'SHA-1' }), /signed by ecdsa-with-SHA1/],
+    [
+      await issued({ extensions: [new ExtendedKeyUsageExtension([ExtendedKeyUsage.clientAuth])] }),
+      /expected serverAuth/,
+    ],
+    [
+      await issued({ extensions: [new KeyUsagesExtension(KeyUsageFlags.keyAgreement)] }),
+      /expected digitalSignature/,
+    ],
+    [openssl('pkcs12 -export -passout pass:x -in'), /format PKCS #12 \(\.pfx\).*"openssl pkcs12/],
+    [openssl('crl2pkcs7 -nocrl -certfile') + key, /format PKCS #7.*-print_certs -in/],
+    [openssl('crl2pkcs7 -nocrl -outform der -certfile'), /format PKCS #7.*-inform der/],
+    [key + new X509Certificate(certificate).raw.toString('latin1'), /format DER/],
   ];
   for (const [at, [text, reason]] of cases.entries()) {
     const Spec = { Name: `s${at}`, Data: btoa(text), Labels };
