@@ -10,6 +10,7 @@ import type {
   JoinResponse,
 } from '../protocol/session-protocol.ts';
 import type { ApiContext, HostFacilities, LocalNode } from './api/api-context.ts';
+import { openLog } from './api/log-requests.ts';
 import { managerApi } from './api/manager-api.ts';
 import { ClusterHealth, type ManagerSnapshot, snapshotOf } from './cluster-health.ts';
 import { Confirmations, confirmationRoutes } from './confirmation/confirmations.ts';
@@ -87,6 +88,7 @@ export class Manager {
       local,
       joinTokens: () => this.joinTokens(),
       logRelay: () => this.#requireTerm().dispatcher.logRelay,
+      openLog: (task, options) => openLog(this.#context, task, options),
       rules: parts,
       partWarnings: (...change) => parts.flatMap((part) => part.warnings?.(...change) ?? []),
     };

@@ -18,6 +18,7 @@ import { requireStrongKey } from './key-rules.ts';
 import { readOwnBundle } from './own-bundle.ts';
 import { readCertificates } from './pem.ts';
 import { readSiteBundle } from './site-bundle.ts';
+import { siteRequest } from './site-request.ts';
 
 /** Idle timeout of the thread. Nodes often join in small groups, which reuse it. */
 const IDLE_MS = 5_000;
@@ -40,6 +41,8 @@ export function certificateMaker(idleMs?: number): CertificateMaker {
     readOwn: readOwnBundle,
     readSite: (pem) => readSiteBundle(pem).facts,
     check: checkAuthority,
+    requestSite: siteRequest,
+    toSec1: (key) => privateKey(key).export({ type: 'sec1', format: 'pem' }).toString(),
   };
 }
 

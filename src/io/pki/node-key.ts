@@ -1,4 +1,4 @@
-import { generateKeyPair, sign } from 'node:crypto';
+import { createPublicKey, generateKeyPair, type KeyObject, sign } from 'node:crypto';
 import { promisify } from 'node:util';
 import { operationFailed } from '../../core/coded-error.ts';
 import {
@@ -29,15 +29,25 @@ export interface CertificateRequest {
  * agents need no X.509 library.
  */
 export async function newCertificateRequest(): Promise<CertificateRequest> {
-  const { publicKey, privateKey } = await promisify(generateKeyPair)('ec', { namedCurve: 'P-256' });
-  const noSubject = encodeDer(DER_SEQUENCE);
-  const noAttributes = encodeDer(DER_CONTEXT_0);
+  const { privateKey } = await promisify(generateKeyPair)('ec', { namedCurve: 'P-256' });
+  return {
+    key: privateKey.export({ type: 'pkcs8', format: 'pem' }).toString(),
+    request: signRequest(privateKey, [], []),
+  };
+}
+
+/** Returns the CSR of an EC key in PEM. The parts of the subject and the attributes are DER. */
+export function signRequest(
+  privateKey: KeyObject,
+  subject: readonly Uint8Array[],
+  attributes: readonly Uint8Array[],
+): string {
   const info = encodeDer(
     DER_SEQUENCE, // This DER sequence is the CSR's CertificationRequestInfo (RFC 2986 4.1).
     encodeDer(DER_INTEGER, Buffer.of(0)),
-    noSubject,
-    publicKey.export({ type: 'spki', format: 'der' }),
-    noAttributes,
+    encodeDer(DER_SEQUENCE, ...subject),
+    createPublicKey(privateKey).export({ type: 'spki', format: 'der' }),
+    encodeDer(DER_CONTEXT_0, ...attributes),
   );
   const signature = sign('sha256', info, privateKey);
   const request = encodeDer(
@@ -46,10 +56,7 @@ export async function newCertificateRequest(): Promise<CertificateRequest> {
     ECDSA_WITH_SHA256,
     encodeDer(DER_BIT_STRING, Buffer.of(0), signature),
   );
-  return {
-    key: privateKey.export({ type: 'pkcs8', format: 'pem' }).toString(),
-    request: toPem('CERTIFICATE REQUEST', request),
-  };
+  return toPem('CERTIFICATE REQUEST', request);
 }
 
 /** Subject and public key, both as base64-encoded DER (Docker `TLSInfo`). */

@@ -46,4 +46,8 @@ export interface CertificateMaker {
   readSite(pem: string): SiteCertificate;
   /** @throws {Error} if `root` cannot sign certificates, or its key does not match */
   check(root: RootAuthority): void;
+  /** Returns a PKCS #10 request for one host name, in PEM. `key` is an EC key in PEM. */
+  requestSite(key: string, host: string): string;
+  /** Converts an EC key in PEM to the form `EC PRIVATE KEY` (RFC 5915). */
+  toSec1(key: string): string;
 }

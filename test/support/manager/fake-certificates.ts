@@ -68,4 +68,6 @@ export const FAKE_CERTIFICATES: CertificateMaker = {
     if (!certificate.startsWith('FAKE ')) throw new Error('no valid root CA certificates found');
     if (read(certificate).publicKey !== `of ${key}`) throw new Error('certificate key mismatch');
   },
+  requestSite: (_, host) => `request ${host}`,
+  toSec1: (key) => key,
 };
