@@ -75,6 +75,8 @@ export const PROGRAMS = {
   ssh: { package: 'openssh-client', for: 'tests' },
   sshd: { package: 'openssh-server', for: 'tests' },
   pebble: { package: 'pebble', for: 'tests' },
+  lego: { package: 'lego', for: 'tests' },
+  knotd: { package: 'knot', for: 'tests' },
   unbound: { package: 'unbound', for: 'bench' },
 };
 /** Debian package of each further program of the data plane benchmark. Tests need none of these. */

@@ -11,6 +11,7 @@ const READERS = [
   'docker-refusals.ts',
   'etcd-credentials.ts',
   'etcd-error.ts',
+  'lego-problems.ts',
   'packet-writes.ts',
   'task-errors.ts',
   // The others test for a path, for words that a worker may show, and for grammar.

@@ -8,6 +8,7 @@ import { EXEC_REQUESTS } from './exec/manager/exec-requests.ts';
 import { RUNS } from './exec/manager/runs-part.ts';
 import { acmeOnThread } from './http/acme/acme-thread.ts';
 import { acmePart } from './http/manager/acme-part.ts';
+import { DNS_ORDERS } from './http/manager/dns-part.ts';
 import { HTTP_PART } from './http/manager/http-part.ts';
 import { ACCESS } from './rules/manager/access-part.ts';
 import { AUTOSCALING, REBALANCING } from './scaling/manager/scaling-parts.ts';
@@ -25,6 +26,7 @@ export const PARTS: readonly ManagerPart[] = [
   RUNS,
   EXEC_REQUESTS,
   HTTP_PART,
+  DNS_ORDERS,
   VOLUMES,
 ];
 

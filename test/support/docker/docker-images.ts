@@ -3,6 +3,7 @@ import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
+import { LEGO_IMAGE } from '../../../src/protocol/options/dns-settings.ts';
 import { HAPROXY, HAPROXY_IMAGE, HAPROXY_SETTINGS } from './haproxy-image.ts';
 import {
   POSTGRES,
@@ -72,17 +73,26 @@ const STORES = `
   cp -L $programs "$1/bin"
   cp -L --parents $(ldd $programs | grep -o '/[^ ]* ' | sort -u) "$1"`;
 
+/** Shell script that adds Debian's lego at the path of the official image, which is not in PATH. */
+const LEGO = `
+  chmod 755 "$1"
+  echo 'hosts: files dns' >"$1/etc/nsswitch.conf"
+  cp -L "$(command -v lego)" "$1/lego"
+  cp -L --parents $(ldd "$1/lego" | grep -o '/[^ ]* ') "$1"`;
+
 const SCRIPTS: Readonly<Record<string, string>> = {
   [BUSYBOX_IMAGE]: BUSYBOX,
   [TOOLS_IMAGE]: TOOLS,
   [STORES_IMAGE]: BUSYBOX + STORES,
   [POSTGRES_IMAGE]: BUSYBOX + POSTGRES,
   [HAPROXY_IMAGE]: HAPROXY,
+  [LEGO_IMAGE]: BUSYBOX + LEGO,
 };
 
 /** Returns the Dockerfile instructions of an image, for `docker import --change`. */
 export function imageSettings(image: string): readonly string[] {
   if (image === HAPROXY_IMAGE) return HAPROXY_SETTINGS;
+  if (image === LEGO_IMAGE) return ['ENTRYPOINT ["/lego"]'];
   return image === POSTGRES_IMAGE ? POSTGRES_SETTINGS : ['CMD ["sh"]'];
 }
 
