@@ -323,6 +323,7 @@ export const SUITES = {
     ],
     runs: 'ci',
     stage: 'heavy',
+    install: installHaproxy,
   },
   system: {
     about: 'system tests with agents on several hosts',
