@@ -46,6 +46,7 @@ export const PROXY_FILES = {
   config: '/run/configs/haproxy.cfg',
   map: '/run/configs/routes.map',
   certificates: '/run/configs/certificates.list',
+  fallback: '/run/secrets/fallback.pem',
 } as const;
 
 /** Ports on which the proxy's tasks listen, without privileges. */
@@ -63,7 +64,7 @@ export const ROUTE_TABLE = 'routes';
 export const NO_ROUTE_ID = 'none';
 
 /**
- * Ring with a line `VIP PORT START END` for each 5xx response of a service with a canary: the
+ * Ring with an entry `VIP PORT START END` for each 5xx response of a service with a canary: the
  * source port of the connection to the VIP, and the request's times in ms since the Unix epoch.
  */
 export const FAILURE_RING = 'failures';

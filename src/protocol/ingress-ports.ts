@@ -20,7 +20,9 @@ export function nodePortsOf({ ports, restrictedPorts }: ServicePorts): readonly 
 export function servedTargetsOf(
   service: ServiceAssignment,
 ): Pick<PortAssignment, 'protocol' | 'targetPort'>[] {
-  const routed = new Set(routesOf(service.http).map(({ port }) => port));
+  const routed = new Set(
+    routesOf(service.http).flatMap(({ port, redirect }) => (redirect ? [] : port)),
+  );
   const targets = Array.from(routed, (targetPort) => ({ protocol: 'tcp', targetPort }) as const);
   return [...ingressPortsOf(service), ...targets];
 }

@@ -90,6 +90,9 @@ async function updateService(cli: Cli, reference: string, options: UpdateOptions
     return await images.resolve(spec, options.force || isUnpinning ? undefined : { TaskTemplate });
   };
   const target = await changeService(cli, reference, change, images);
+  if (options.http.length > 0 && [...options.http, ...options.httpAdd].join('') === '') {
+    terminal.writeError(`Warning: --http is empty, so service ${reference} has no HTTP route\n`);
+  }
   terminal.write(`${reference}\n`);
   await waitForServices(cli.client(), terminal, [target], options);
 }

@@ -1,6 +1,5 @@
 import { ipCidrsOverlap } from '../../core/net/cidr.ts';
 import { shellCommand } from '../../core/shell-words.ts';
-import { routesOf } from '../../protocol/http-protocol.ts';
 import type { RuleCheck, RuleOutcome } from '../../protocol/messages/rule-messages.ts';
 import { traitsOf } from '../../protocol/network-traits.ts';
 import {
@@ -8,11 +7,11 @@ import {
   formatRulePorts,
   type RuleSource,
 } from '../../protocol/options/traffic-rules.ts';
+import { routeRemarksOf } from './route-remarks.ts';
 import { type NamedRule, type RuleBook, type RuledService, subnetsOf } from './rule-book.ts';
 import {
   isTooWide,
   isWithin,
-  matchesTraffic,
   OTHER_PROTOCOLS,
   outcomesOf,
   poolOf,
@@ -77,10 +76,14 @@ function adviceFor(service: RuledService, edit: Edit): Pick<RuleCheck, 'command'
   return { command, composeEdit };
 }
 
-function unreachable(book: RuleBook, { from, server, client }: ExplainedPair): RuleCheck {
+function unreachable(book: RuleBook, pair: ExplainedPair): RuleCheck {
+  const { from, server, client } = pair;
   const isProxy = client.service?.httpProxy !== undefined;
   const reason = isProxy ? 'the service has no HTTP route' : 'they share no network';
-  const explanation = [`Traffic from ${from} cannot reach ${server.name}: ${reason}.`];
+  const explanation = [
+    `Traffic from ${from} cannot reach ${server.name}: ${reason}.`,
+    ...routeRemarksOf(book, pair),
+  ];
   const network = book.networksOf(server).find((one) => !traitsOf(one).reserved);
   if (network === undefined || client.service === undefined || isProxy) {
     return { result: 'unreachable', outcomes: [], explanation };
@@ -154,21 +157,6 @@ function remarksOf(book: RuleBook, { client, server, networks }: RulePair): stri
         : client.kind === 'host' || !own.some((subnet) => isWithin(source.subnet, subnet));
     if (client.addresses !== undefined || !mayMatch) return [];
     return `Rule ${name} can change the result for some addresses: check an address instead.`;
-  });
-}
-
-/** Describes the routed ports at which the HTTP proxy gets another result than an outside client. */
-function routeRemarksOf(book: RuleBook, pair: RulePair): string[] {
-  if (pair.client.kind !== 'outside' || pair.client.isProxy) return [];
-  const ports = new Set(routesOf(pair.server.http).map(({ port }) => port));
-  return [...ports].flatMap((port) => {
-    const traffic = { protocol: 'tcp', ports: [port, port] } as const;
-    if (!matchesTraffic(pair.traffic, traffic)) return [];
-    const direct = resultOf(outcomesOf(book, { ...pair, traffic }));
-    const client = { kind: 'outside', isProxy: true } as const;
-    const routed = resultOf(outcomesOf(book, { ...pair, traffic, client }));
-    if (routed === direct) return [];
-    return `Requests through an HTTP route to port ${port} are ${routed}: rules see the proxy as "outside", and not its clients.`;
   });
 }
 

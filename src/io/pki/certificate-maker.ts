@@ -33,6 +33,10 @@ export function certificateMaker(idleMs?: number): CertificateMaker {
       const { certificate, key = '' } = await thread.perform({ kind: 'root', nowMs });
       return { certificate, key };
     },
+    newPlaceholder: async (nowMs) => {
+      const { certificate, key = '' } = await thread.perform({ kind: 'placeholder', nowMs });
+      return `${certificate}\n${key}`;
+    },
     issue: async (order, issuer) =>
       (await thread.perform({ kind: 'issue', order, issuer })).certificate,
     crossSign: async (root, by) =>

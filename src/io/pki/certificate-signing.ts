@@ -63,17 +63,31 @@ interface Statement extends Validity {
 }
 
 /** Creates a self-signed root CA. See {@link CertificateMaker.newRoot}. */
-export async function newRoot(nowMs: number): Promise<RootAuthority> {
+export function newRoot(nowMs: number): Promise<RootAuthority> {
+  return selfSigned(AUTHORITY_NAME, nowMs, [
+    new BasicConstraintsExtension(true, undefined, true),
+    new KeyUsagesExtension(KeyUsageFlags.keyCertSign | KeyUsageFlags.cRLSign, true),
+  ]);
+}
+
+/** See {@link CertificateMaker.newPlaceholder}. The name is reserved (RFC 2606). */
+export function newPlaceholder(nowMs: number): Promise<RootAuthority> {
+  const value = 'weft.invalid';
+  return selfSigned(value, nowMs, [new SubjectAlternativeNameExtension([{ type: 'dns', value }])]);
+}
+
+async function selfSigned(
+  name: string,
+  nowMs: number,
+  extensions: readonly Extension[],
+): Promise<RootAuthority> {
   const { publicKey, privateKey } = generateKeyPairSync('ec', { namedCurve: 'P-256' });
-  const self = await partyOf([{ CN: [AUTHORITY_NAME] }], publicKey);
+  const self = await partyOf([{ CN: [name] }], publicKey);
   const statement: Statement = {
     subject: self,
     notBeforeMs: 0, // A root outside its dates stops every session, and so its own rotation.
     notAfterMs: Math.max(nowMs, EARLIEST_NOW_MS) + ROOT_LIFE_MS,
-    extensions: [
-      new BasicConstraintsExtension(true, undefined, true),
-      new KeyUsagesExtension(KeyUsageFlags.keyCertSign | KeyUsageFlags.cRLSign, true),
-    ],
+    extensions,
   };
   return {
     certificate: await sign(statement, self, privateKey),

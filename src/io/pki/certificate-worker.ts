@@ -2,14 +2,14 @@ import { errorText } from '../../core/coded-error.ts';
 import { Serial } from '../../core/serial.ts';
 import type { CertificateOrder, RootAuthority } from '../../protocol/pki/authority.ts';
 import { serveRequests } from '../threads/serve-requests.ts';
-import { crossSign, issue, newRoot } from './certificate-signing.ts';
+import { crossSign, issue, newPlaceholder, newRoot } from './certificate-signing.ts';
 
 export type CertificateTask =
-  | { readonly kind: 'root'; readonly nowMs: number }
+  | { readonly kind: 'root' | 'placeholder'; readonly nowMs: number }
   | { readonly kind: 'issue'; readonly order: CertificateOrder; readonly issuer: RootAuthority }
   | { readonly kind: 'cross-sign'; readonly root: RootAuthority; readonly by: RootAuthority };
 
-/** Certificate in PEM, plus the private key of a new root CA. */
+/** Certificate in PEM, plus the private key of a self-signed one. */
 export interface IssuedCertificate {
   readonly certificate: string;
   readonly key?: string;
@@ -19,9 +19,9 @@ export interface IssuedCertificate {
 export type CertificateAnswer = { readonly made: IssuedCertificate } | { readonly message: string };
 
 async function perform(task: CertificateTask): Promise<IssuedCertificate> {
-  if (task.kind === 'root') return await newRoot(task.nowMs);
   if (task.kind === 'issue') return { certificate: await issue(task.order, task.issuer) };
-  return { certificate: await crossSign(task.root, task.by) };
+  if (task.kind === 'cross-sign') return { certificate: await crossSign(task.root, task.by) };
+  return await (task.kind === 'root' ? newRoot : newPlaceholder)(task.nowMs);
 }
 
 async function answer(task: CertificateTask): Promise<CertificateAnswer> {

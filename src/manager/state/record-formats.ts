@@ -1,7 +1,9 @@
 import { latestVersion, type Migration, migrate } from '../../core/migration.ts';
 import type { Json } from '../../core/store.ts';
 import { encryptsEveryNetwork } from '../../protocol/options/encryption-mode.ts';
+import { isProtected } from '../../protocol/options/route-options.ts';
 import { CLUSTER_KEY, type TableName, tableOfKey } from './record-keys.ts';
+import type { ServiceRecord } from './records.ts';
 import { fromStored, toStored } from './release-f6d55af-records.ts';
 
 /** Property with a record's format version. Version 1 has none. */
@@ -15,13 +17,14 @@ const VERSION_FIELD = 'formatVersion';
  */
 export type RecordMigrations = Readonly<Partial<Record<TableName, readonly Migration[]>>>;
 
-const MIGRATIONS: RecordMigrations = {};
-
 /**
- * The cluster's record has version 2 only while it encrypts every network. An older manager then
- * cannot lead or restore the cluster, whose nodes would send plaintext.
+ * Steps of a record that has version 2 only while it demands a protection that an older manager would
+ * not give: the cluster's while it encrypts every network, and a service's while a route is protected.
+ * Such a manager then cannot lead or restore the cluster.
  */
-const CLUSTER_MIGRATIONS: readonly Migration[] = [(record) => record];
+const PROTECTION_MARK: readonly Migration[] = [(record) => record];
+
+const MIGRATIONS: RecordMigrations = { services: PROTECTION_MARK };
 
 /** Reads records of any format version up to the latest, and writes the latest. */
 export class RecordFormats {
@@ -42,16 +45,23 @@ export class RecordFormats {
 
   /** Adds the format version, unless it is 1. */
   write(key: string, value: Json): Json {
-    const isPlainCluster = key === CLUSTER_KEY && !encryptsEveryNetwork(value as object);
-    const version = isPlainCluster ? 1 : latestVersion(this.#stepsOf(key));
+    const steps = this.#stepsOf(key);
+    const isUnmarked = steps === PROTECTION_MARK && !demandsProtection(key, value);
+    const version = isUnmarked ? 1 : latestVersion(steps);
     const record = toStored(tableOfKey(key), value);
     if (version === 1) return record;
     return { ...(record as { readonly [name: string]: Json }), [VERSION_FIELD]: version };
   }
 
   #stepsOf(key: string): readonly Migration[] {
-    if (key === CLUSTER_KEY) return CLUSTER_MIGRATIONS;
+    if (key === CLUSTER_KEY) return PROTECTION_MARK;
     const table = tableOfKey(key);
     return (table && this.#migrations[table]) ?? [];
   }
+}
+
+function demandsProtection(key: string, value: Json): boolean {
+  if (key === CLUSTER_KEY) return encryptsEveryNetwork(value as object);
+  const { routes = [], previous } = value as Partial<Pick<ServiceRecord, 'routes' | 'previous'>>;
+  return [...routes, ...(previous?.routes ?? [])].some(isProtected);
 }

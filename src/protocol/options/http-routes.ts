@@ -1,6 +1,7 @@
 // HTTP routes of services, and the labels of the proxy that serves them.
 
 import type { Labels } from '../docker/docker-api.ts';
+import { namesCovering } from '../pki/site-certificate.ts';
 import { checked, named, type OptionRow, oneOf, type Syntax } from './option.ts';
 import {
   formatRouteOptions,
@@ -19,6 +20,9 @@ export const HTTP_WARNING = 'http: ';
 
 /** Host of the default route, which gets the requests that no other route matches. */
 export const ANY_HOST = '*';
+
+/** Path of the challenges of HTTP-01 (RFC 8555 section 8.3). */
+export const CHALLENGE_PREFIX = '/.well-known/acme-challenge';
 
 const ROUTES_MAX = 1_000;
 const HOST_CHARS_MAX = 253;
@@ -104,9 +108,29 @@ export function routeName({ host, prefix }: Pick<HttpRoute, 'host' | 'prefix'>):
   return host + prefix;
 }
 
-/** Checks whether ACME should give a route's host a certificate. */
-export function wantsCertificate({ host, plain }: HttpRoute): boolean {
-  return host !== ANY_HOST && !plain;
+/** Checks whether a route needs the feature `http-options`. */
+export function hasOptions(route: HttpRoute): boolean {
+  return route.host === ANY_HOST || formatRouteOptions(route).length > 0;
+}
+
+/** Checks whether a route is meant for HTTPS, so that its host needs a certificate. */
+export function wantsCertificate(route: HttpRoute): boolean {
+  return route.host !== ANY_HOST && !route.plain && !isChallengeRoute(route);
+}
+
+/** Checks whether a route's tasks order certificates themselves. */
+export function isChallengeRoute({ prefix }: HttpRoute): boolean {
+  return prefix === CHALLENGE_PREFIX;
+}
+
+/** Checks whether the first route's host matches every name that the second's does. */
+export function coversHost({ host }: HttpRoute, other: HttpRoute): boolean {
+  return host === ANY_HOST || namesCovering(other.host).includes(host);
+}
+
+/** Checks whether a path starts with the whole segments of a prefix. */
+export function coversPath(prefix: string, path: string): boolean {
+  return `${path}/`.startsWith(`${prefix}/`);
 }
 
 export function formatRoutes(routes: readonly HttpRoute[]): string {
@@ -152,6 +176,20 @@ export function readRoutes(labels: Labels = {}): HttpRoute[] {
   } catch {
     return [];
   }
+}
+
+/** Returns the label of the routes with other names for their secrets, or nothing if none changes. */
+export function renamedSecrets(
+  labels: Labels | undefined,
+  names: ReadonlyMap<string, string>,
+): Labels {
+  const routes = readRoutes(labels);
+  if (!routes.some(({ auth = '' }) => names.has(auth))) return {};
+  const renamed = routes.map((route) => {
+    const auth = names.get(route.auth ?? '');
+    return auth === undefined ? route : { ...route, auth };
+  });
+  return { [HTTP_OPTION.label]: formatRoutes(renamed) };
 }
 
 function parseRoute(text: string): HttpRoute {

@@ -34,6 +34,8 @@ export interface CertificateFacts {
 export interface CertificateMaker {
   /** Creates a root CA: ECDSA P-256, 20 years, CN `swarm-ca` (swarmkit `ca/certificates.go`). */
   newRoot(nowMs: number): Promise<RootAuthority>;
+  /** Creates a server's self-signed certificate for no real name, followed by its key, in PEM. */
+  newPlaceholder(nowMs: number): Promise<string>;
   /** Returns a certificate in PEM. Throws if the request is malformed or not signed by its key. */
   issue(order: CertificateOrder, issuer: RootAuthority): Promise<string>;
   /** Signs a new root's subject and key, so that nodes that trust `by` accept what it issues. */

@@ -12,7 +12,7 @@ const NEXT = new RecordFormats({ services: [({ name }) => ({ names: [name] })] }
 
 test('old records in the cluster store are migrated on read and stored in the latest format on write', async (t) => {
   const below = new MemoryStore();
-  const old = new SealedStore(below, STATE_KEY, new RecordFormats());
+  const old = new SealedStore(below, STATE_KEY, new RecordFormats({}));
   const put = async (store: SealedStore, key: string, value: Json) =>
     void (await store.transact([], [{ kind: 'put', key, value }]));
   await put(old, SERVICE, { name: 'web' });
@@ -64,5 +64,26 @@ test("the cluster's record has version 2 only while it encrypts every network", 
     t.strictSame(stored, { ...record, ...version });
     t.strictSame(formats.read('cluster', stored), record);
   }
+  t.end();
+});
+
+test("a service's record has version 2 only while it or its rollback has a protected route", (t) => {
+  const formats = new RecordFormats();
+  const spec = { TaskTemplate: { ContainerSpec: {} } };
+  const routes = (options: object) => ({
+    routes: [{ host: 'a.test', prefix: '', port: 80, ...options }],
+  });
+  for (const [fields, version] of [
+    [routes({ compress: true }), {}],
+    [routes({ auth: 'staff' }), { formatVersion: 2 }],
+    [{ previous: { spec, ...routes({ from: ['::1'] }) } }, { formatVersion: 2 }],
+  ] as const) {
+    const record = { spec, ...fields };
+    t.strictSame(formats.write(SERVICE, record), { ...record, ...version });
+    t.strictSame(formats.read(SERVICE, { ...record, ...version }), record);
+  }
+  t.throws(() => new RecordFormats({}).read(SERVICE, { spec, formatVersion: 2 }), {
+    name: 'NewerFormatError',
+  });
   t.end();
 });

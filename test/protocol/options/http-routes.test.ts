@@ -35,7 +35,7 @@ test('an invalid route is refused with the part that is wrong', (t) => {
   const cases = {
     'HOST[/PREFIX]:PORT': ['a.test', 'https://a.test:80', ':80', '/api:80', '[::1]:80', 'a:80/x'],
     'a host name': [
-      ...['*', '*.*.a', 'a.*.b', '*a.b', '-a.b', 'a-.b', 'a..b', 'a_b', '10.0.0.1', '１.２.３.４'],
+      ...['**', '*.*.a', 'a.*.b', '*a.b', '-a.b', 'a-.b', 'a..b', 'a_b', '10.0.0.1', '１.２.３.４'],
       ...['u@ü.test', 'ü.test?x', 'a\0b', '=thumbprint', 'a'.repeat(64), `${LONGEST}b`],
     ].map((host) => `${host}:80`),
     'a prefix': [

@@ -52,6 +52,7 @@ export function fakeChain(text: string): readonly FakeCertificate[] {
 export const FAKE_CERTIFICATES: CertificateMaker = {
   readOwn: readOwnBundle,
   readSite: (pem) => readSiteBundle(pem).facts,
+  newPlaceholder: async () => 'FAKE placeholder',
   newRoot: async (nowMs) => {
     roots += 1;
     return fakeRoot(`root ${roots}`, nowMs);

@@ -21,9 +21,10 @@ export function httpRoutes(app: Hono, context: ApiContext): void {
       const registryAuth = readRegistryAuth(body.RegistryAuth);
       const found = await contextFor(context, proxySpec(before?.spec, body), before);
       const lost = body.Acme === false ? lostCertificates(state, clock.epochMs()) : [];
+      const fallback = await context.certificates.newPlaceholder(clock.epochMs());
       const proxy = await writer.write((draft) => {
         retryOrders(draft);
-        return enableProxy(draft, body, { ...found, registryAuth });
+        return enableProxy(draft, body, fallback, { ...found, registryAuth });
       });
       return { ID: proxy.id, Warnings: [...warningsOf(context, proxy, before), ...lost] };
     },

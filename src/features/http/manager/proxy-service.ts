@@ -1,10 +1,5 @@
-// The HTTP proxy as an ordinary service with two configs.
+// The HTTP proxy as an ordinary service with two configs and a secret.
 
-import {
-  type ContentContext,
-  createContent,
-  deleteContent,
-} from '../../../manager/objects/contents.ts';
 import { deleteNetwork, userOf } from '../../../manager/objects/networks.ts';
 import {
   createService,
@@ -13,11 +8,11 @@ import {
   updateService,
 } from '../../../manager/objects/services.ts';
 import { httpNetworkOf } from '../../../manager/state/lookup.ts';
-import type { ConfigRecord, ServiceRecord } from '../../../manager/state/records.ts';
+import type { ServiceRecord } from '../../../manager/state/records.ts';
 import type { Draft } from '../../../manager/state/state-writer.ts';
 import type { PortConfig, ServiceSpec } from '../../../protocol/docker/service-spec.ts';
 import { invalid, ManagerError } from '../../../protocol/http/manager-error.ts';
-import { PROXY_FILES, PROXY_PORTS } from '../../../protocol/http-protocol.ts';
+import { PROXY_PORTS } from '../../../protocol/http-protocol.ts';
 import type { HttpSettings } from '../../../protocol/messages/http-messages.ts';
 import { ADDRESS_LABEL } from '../../../protocol/options/floating-addresses.ts';
 import {
@@ -30,12 +25,12 @@ import { NO_SETTING } from '../../../protocol/options/proxy-setting.ts';
 import { mapSettings } from '../../../protocol/options/proxy-settings.ts';
 import { RUNTIME_LABEL, runtimeOf } from '../../../protocol/options/runtimes.ts';
 import { POLICIES } from '../../../protocol/options/service-policies.ts';
-import { EMPTY_FILE, PROXY_COMMAND, proxyConfig } from './proxy-config.ts';
+import { PROXY_COMMAND } from './config/proxy-config.ts';
+import { claimFiles, deleteFiles } from './proxy-files.ts';
 import { httpProxyOf } from './proxy-lookup.ts';
 
 /** ID of the user and group `nobody`. */
 const PROXY_USER = '65534:65534';
-const CONFIG_LABEL = 'com.weft.http-proxy';
 
 const NEW_PROXY: ServiceSpec = {
   Name: HTTP_PROXY_NAME,
@@ -111,27 +106,22 @@ function proxyLabels(spec: ServiceSpec, settings: HttpSettings): Record<string, 
   );
 }
 
-/** Creates the proxy or changes it, and gives it this version's configuration. */
+/**
+ * Creates the proxy or changes it, and gives it this version's configuration.
+ *
+ * @param fallback - Certificate and key for clients that name no host, unless the proxy has one.
+ */
 export function enableProxy(
   draft: Draft,
   settings: HttpSettings,
+  fallback: string,
   context: ServiceContext,
 ): ServiceRecord {
   const before = httpProxyOf(draft);
   const spec = proxySpec(before?.spec, settings);
-  const config = claimConfig(draft, 'config', proxyConfig(), context);
-  const empty = claimConfig(draft, 'empty', EMPTY_FILE, context);
-  const paths: readonly string[] = Object.values(PROXY_FILES);
   const { ContainerSpec } = spec.TaskTemplate;
-  const Configs = [
-    ...(ContainerSpec.Configs ?? []).filter(({ File }) => !paths.includes(File?.Name ?? '')),
-    ...paths.map((Name) => {
-      const { id, spec: content } = Name === PROXY_FILES.config ? config : empty;
-      const File = { Name, UID: '0', GID: '0', Mode: 0o444 };
-      return { ConfigID: id, ConfigName: content.Name, File };
-    }),
-  ];
-  const TaskTemplate = { ...spec.TaskTemplate, ContainerSpec: { ...ContainerSpec, Configs } };
+  const files = claimFiles(draft, spec, fallback, context);
+  const TaskTemplate = { ...spec.TaskTemplate, ContainerSpec: { ...ContainerSpec, ...files } };
   try {
     if (before === undefined) return createService(draft, { ...spec, TaskTemplate }, context);
     return updateService(draft, before, { ...spec, TaskTemplate }, context);
@@ -154,29 +144,11 @@ function namingSetting(error: unknown): unknown {
   return invalid(`Invalid ${setting}: ${reason}`, setting, error);
 }
 
-/** Removes the proxy and its configs. Routes and certificates stay. */
+/** Removes the proxy and its files. Routes and certificates stay. */
 export function disableProxy(draft: Draft, nowMs: number): void {
   const proxy = httpProxyOf(draft);
   if (proxy !== undefined) deleteService(draft, proxy, nowMs);
-  for (const config of configsOf(draft)) deleteContent(draft, 'config', config);
+  deleteFiles(draft);
   const network = httpNetworkOf(draft);
   if (network !== undefined && userOf(draft, network) === undefined) deleteNetwork(draft, network);
-}
-
-function configsOf(draft: Draft): ConfigRecord[] {
-  return [...draft.all('configs')].filter(({ spec }) => spec.Labels?.[CONFIG_LABEL] !== undefined);
-}
-
-/** Returns the config with a text. The configs of other versions stay, for a rollback. */
-function claimConfig(
-  draft: Draft,
-  kind: string,
-  text: string,
-  context: ContentContext,
-): ConfigRecord {
-  const Data = new TextEncoder().encode(text).toBase64();
-  const known = configsOf(draft).find(({ spec }) => spec.Data === Data);
-  const Name = `${HTTP_PROXY_NAME}-${kind}-${context.nowMs.toString(36)}`;
-  const Labels = { [CONFIG_LABEL]: kind };
-  return known ?? createContent(draft, 'config', { Name, Data, Labels }, context);
 }

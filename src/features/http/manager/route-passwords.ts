@@ -1,5 +1,10 @@
+import { isTemplate } from '../../../manager/spec/content-spec.ts';
 import type { StateView } from '../../../manager/state/cluster-state.ts';
 import { nameKey } from '../../../manager/state/record-keys.ts';
+import type { SecretRecord } from '../../../manager/state/records.ts';
+import { invalidLabel } from '../../../protocol/http/manager-error.ts';
+import { HTTP_OPTION } from '../../../protocol/options/http-routes.ts';
+import { parseCredentials } from '../../../protocol/route-credentials.ts';
 import type { ContentAssignment } from '../../../protocol/session-protocol.ts';
 import { ROUTED_SERVICES } from './host-certificates.ts';
 
@@ -8,9 +13,28 @@ export function authSecretsOf(view: StateView): ReadonlyMap<string, ContentAssig
   const secrets = new Map<string, ContentAssignment>();
   for (const { routes = [] } of view.select(ROUTED_SERVICES)) {
     for (const { auth } of routes) {
-      const secret = auth && view.find('secrets', view.get(nameKey('secrets', auth)) ?? '');
+      const secret = auth && secretNamed(view, auth);
       if (secret) secrets.set(auth, { id: secret.id, data: secret.spec.Data });
     }
   }
   return secrets;
+}
+
+/** @throws {ManagerError} INVALID unless the secret has users and their passwords */
+export function checkAuthSecret(view: StateView, name: string): void {
+  const refusal = (reason: string) =>
+    invalidLabel(HTTP_OPTION.label, `Cannot use auth=${name}: ${reason}`);
+  const secret = secretNamed(view, name);
+  if (secret === undefined)
+    throw refusal('there is no such secret, expected one with lines USER:PASSWORD');
+  if (isTemplate(secret.spec)) throw refusal('the secret is a template, expected plain lines');
+  try {
+    parseCredentials(Uint8Array.fromBase64(secret.spec.Data));
+  } catch (error) {
+    throw error instanceof RangeError ? refusal(error.message) : error;
+  }
+}
+
+function secretNamed(view: StateView, name: string): SecretRecord | undefined {
+  return view.find('secrets', view.get(nameKey('secrets', name)) ?? '');
 }

@@ -13,21 +13,27 @@ import type { ServiceChange, ServiceGrant } from '../../../manager/state/part-ru
 import { nameKey } from '../../../manager/state/record-keys.ts';
 import type { NetworkRecord, ServiceRecord } from '../../../manager/state/records.ts';
 import type { Draft } from '../../../manager/state/state-writer.ts';
+import type { TaskSpec } from '../../../protocol/docker/service-spec.ts';
 import { isJob, type ServiceSpec } from '../../../protocol/docker/service-spec.ts';
 import { invalidLabel, preconditionFailed } from '../../../protocol/http/manager-error.ts';
 import {
   HTTP_OPTION,
   HTTP_PROXY_NAME,
   type HttpRoute,
+  hasOptions,
   isHttpProxy,
   PROXY_OPTIONS,
   parseRoutes,
   routeName,
 } from '../../../protocol/options/http-routes.ts';
 import { ENCRYPTED_OPTION, HOST_REACH_OPTION } from '../../../protocol/options/network-options.ts';
-import { PROXY_SETTINGS } from '../../../protocol/options/proxy-settings.ts';
+import { CONFIG_SETTINGS, PROXY_SETTINGS } from '../../../protocol/options/proxy-settings.ts';
+import { proxyConfig } from './config/proxy-config.ts';
 import { checkDnsSettings } from './dns-orders.ts';
 import { ROUTED_SERVICES } from './host-certificates.ts';
+import { servesOptions } from './proxy-files.ts';
+import { httpProxyOf } from './proxy-lookup.ts';
+import { checkAuthSecret } from './route-passwords.ts';
 
 /** Grants a service its routes, and puts it or the proxy on their network. */
 export function admitToProxy(
@@ -74,7 +80,23 @@ function admitRoutes(
       `service ${other.spec.Name} has the route ${taken}, expected another host name or prefix`,
     );
   }
+  if (!isUnchanged) checkOptions(view, routes);
   return { routes };
+}
+
+/** Refuses options that a node or the proxy would ignore, and a secret without valid passwords. */
+function checkOptions(view: StateView, routes: readonly HttpRoute[]): void {
+  const route = routes.find(hasOptions);
+  if (route === undefined) return;
+  const action = `use the route ${routeName(route)} with its options`;
+  requireFeature(view.all('nodes'), 'http-options', action);
+  const proxy = httpProxyOf(view);
+  if (proxy !== undefined && !servesOptions(proxy.spec)) {
+    throw preconditionFailed(
+      `Cannot ${action}: the proxy has the configuration of an older weft, expected "weft http enable" first`,
+    );
+  }
+  for (const name of new Set(routes.flatMap(({ auth }) => auth ?? []))) checkAuthSecret(view, name);
 }
 
 function parseOrRefuse(text: string | undefined): HttpRoute[] {
@@ -98,7 +120,7 @@ function misfitOf(spec: ServiceSpec): string | undefined {
 
 function checkProxyLabels(
   view: StateView,
-  { Name, Labels = {} }: ServiceSpec,
+  { Name, Labels = {}, TaskTemplate }: ServiceSpec,
   before?: ServiceSpec,
 ): void {
   if (isHttpProxy(before?.Labels) && !isHttpProxy(Labels)) {
@@ -120,6 +142,18 @@ function checkProxyLabels(
   );
   for (const { label, flag, gate } of changed) {
     if (label in Labels) requireManagerFeature(view, gate.feature, `use ${flag.split(' ')[0]}`);
+  }
+  const configs = (task?: TaskSpec): string => JSON.stringify(task?.ContainerSpec.Configs);
+  const stale = Object.values(CONFIG_SETTINGS).find((row) => changed.includes(row));
+  if (
+    stale &&
+    configs(TaskTemplate) === configs(before?.TaskTemplate) &&
+    proxyConfig(Labels) !== proxyConfig(before?.Labels)
+  ) {
+    throw invalidLabel(
+      stale.label,
+      'only a new configuration applies it, expected "weft http enable"',
+    );
   }
   if (changed.length > 0) checkDnsSettings(view, Labels);
 }

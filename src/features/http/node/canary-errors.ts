@@ -14,7 +14,8 @@ import type { LocalProxies } from './local-proxies.ts';
 const READ_INTERVAL_MS = 250;
 /** Maximum error of the times of HAProxy and of the packet threads, which both cache the clock. */
 const CLOCK_SLACK_MS = 100;
-const FAILURE = /^([\d.]+) (\d+) (\d+) (\d+)$/;
+/** Pattern of an entry, which HAProxy puts into angle brackets unless its configuration is older. */
+const FAILURE = /(?<=^|<)[\d.]+ \d+ \d+ \d+(?=>?$)/gm;
 
 /** Request with a 5xx response. See {@link FAILURE_RING}. */
 interface Failure {
@@ -91,7 +92,7 @@ export class CanaryErrors {
     await proxies.forEach(async (socket, taskId) => {
       // A read does not empty the ring.
       const answer = await socket.send(`show events ${FAILURE_RING}`);
-      const lines = answer.split('\n').filter((line) => FAILURE.test(line));
+      const lines = [...(answer.match(FAILURE) ?? [])];
       const last = this.#lastLines.get(taskId);
       this.#lastLines.set(taskId, lines.at(-1) ?? last);
       for (const line of lines.slice(lines.lastIndexOf(last ?? '') + 1)) {

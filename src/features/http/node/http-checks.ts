@@ -7,7 +7,7 @@ import { type EndpointRecord, LISTENS_MAX } from '../../../node/gossip/announcem
 import type { EndpointIndex } from '../../../node/gossip/endpoint-index.ts';
 import { routesOf } from '../../../protocol/http-protocol.ts';
 import type { FailedCheck } from '../../../protocol/messages/doctor-examination.ts';
-import { routeName } from '../../../protocol/options/http-routes.ts';
+import { routeName, wantsCertificate } from '../../../protocol/options/http-routes.ts';
 import type { ServiceAssignment } from '../../../protocol/session-protocol.ts';
 import type { LocalProxies } from './local-proxies.ts';
 
@@ -31,7 +31,7 @@ export async function checkHttp(deps: HttpChecksDeps): Promise<FailedCheck[]> {
   }
   const routes = routed.flatMap(({ http }) => routesOf(http));
   const bare = routes
-    .filter((one) => proxy.httpProxy?.usesAcme && !one.certificateId)
+    .filter((one) => proxy.httpProxy?.usesAcme && wantsCertificate(one) && !one.certificateId)
     .map(({ host }) => host);
   return [
     ...(await proxyChecks(deps, proxy)),
@@ -53,7 +53,13 @@ export async function checkHttp(deps: HttpChecksDeps): Promise<FailedCheck[]> {
       'fault',
       'http-no-certificate',
       (names) =>
-        `there is no certificate for ${names}, and weft cannot order one for a wildcard, so add your own`,
+        `there is no certificate for ${names}, and a wildcard needs DNS-01, so set or check --dns-provider, or add your own`,
+    ),
+    ...about(
+      routes.filter(({ auth, authId }) => auth && !authId).map(routeName),
+      'fault',
+      'http-no-passwords',
+      (names) => `the secret with the passwords of ${names} is gone, so create it again`,
     ),
   ];
 }
@@ -96,7 +102,12 @@ function portChecks(
     listened.length === 0
       ? 'make the program listen on 0.0.0.0, or correct the port with --http'
       : `correct the port with --http; the tasks listen on ${shortList(listened.map(String))}`;
-  return [...Map.groupBy(routesOf(http), ({ port }) => port)].flatMap(([port, routes]) => {
+  return [
+    ...Map.groupBy(
+      routesOf(http).filter(({ redirect }) => !redirect),
+      ({ port }) => port,
+    ),
+  ].flatMap(([port, routes]) => {
     if (tasks.length === 0 || !tasks.every((one) => lacksPort(one, port))) return [];
     return about(
       routes.map(routeName),

@@ -48,7 +48,7 @@ export class LocalProxies {
   constructor(node: LocalProxiesDeps, scope: Scope) {
     this.#node = node;
     this.#scope = scope;
-    this.#routeMap = new RouteMap(node.view);
+    this.#routeMap = new RouteMap(node.view, (id) => node.tasks.content(id));
     scope.defer(() => {
       for (const { sockets } of this.#proxies.values()) sockets.close();
     });
@@ -180,7 +180,11 @@ export class LocalProxies {
       // A host must have its certificate before its clients are sent to HTTPS.
       const hasAll = await this.#loadCertificates(socket, proxy, services);
       // Contents follow their routes, and only for a task that is to run.
-      if (!hasAll && known.task(taskId)?.desiredState === 'running') return;
+      if (
+        !(hasAll && this.#hasPasswords(services)) &&
+        known.task(taskId)?.desiredState === 'running'
+      )
+        return;
       const lines = this.#routeMap.lines(services, settings);
       const map = lines.join('\n');
       if (map !== proxy.map) await socket.setMap(lines);
@@ -202,6 +206,12 @@ export class LocalProxies {
     throw new Error(
       `HAProxy has not opened its socket: see "weft service logs ${HTTP_PROXY_NAME}"`,
     );
+  }
+
+  #hasPasswords(services: readonly ServiceAssignment[]): boolean {
+    return services
+      .flatMap(({ http }) => http?.guardedRoutes ?? [])
+      .every(({ authId }) => authId === undefined || this.#node.tasks.content(authId));
   }
 
   #confirm(thumbprint: string | undefined): undefined {

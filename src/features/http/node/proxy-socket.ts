@@ -16,7 +16,7 @@ const STREAM = {
   protocol: 0,
 } as const;
 const TIMEOUT_MS = 10_000;
-/** Maximum size of a command's payload, which must fit into one of HAProxy's buffers of 16 KiB. */
+/** Maximum size of a command's payload, which must fit into one of HAProxy's buffers, at least 16 KiB. */
 const PAYLOAD_BYTES_MAX = 15_000;
 
 /** Answer with which HAProxy refuses a command. */

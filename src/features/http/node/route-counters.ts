@@ -6,8 +6,8 @@ import { ROUTE_COUNTERS, STATUS_CLASSES } from '../../../protocol/messages/reque
 import { routeName } from '../../../protocol/options/http-routes.ts';
 import type { ServiceAssignment } from '../../../protocol/session-protocol.ts';
 import type { LocalProxies } from './local-proxies.ts';
+import { routeId } from './option-entries.ts';
 import type { ProxySocket } from './proxy-socket.ts';
-import { routeId } from './route-map.ts';
 
 /** Interval between reads. It bounds the loss by a crash, and no counter wraps within it. */
 const READ_INTERVAL_MS = 10_000;

@@ -1,30 +1,37 @@
-// The proxy's map, from `HOST/PREFIX/` to `vip:ADDRESS:PORT:CONNECTIONS:SCHEME:ID[:canary]`. The
-// configuration in `src/features/http/manager` reads the fields by their position.
+// Entries of the proxy's map. `src/protocol/http-route-map.ts` has the format.
 
-import { createHash } from 'node:crypto';
 import type { EndpointIndex } from '../../../node/gossip/endpoint-index.ts';
-import type { ProxyAssignment } from '../../../protocol/http-protocol.ts';
-import { routesOf } from '../../../protocol/http-protocol.ts';
-import { type HttpRoute, routeName } from '../../../protocol/options/http-routes.ts';
+import {
+  type ProxyAssignment,
+  type RouteAssignment,
+  routesOf,
+} from '../../../protocol/http-protocol.ts';
+import { backendSuffix, ROUTE_FLAGS, ROUTE_KINDS } from '../../../protocol/http-route-map.ts';
+import { routeName, wantsCertificate } from '../../../protocol/options/http-routes.ts';
 import type { ServiceAssignment } from '../../../protocol/session-protocol.ts';
+import {
+  optionEntries,
+  ownerEntries,
+  routeFlags,
+  routeId,
+  serviceFlags,
+} from './option-entries.ts';
 
 /** Use of connections to a VIP: one per request, the same by group of clients, or reused ones. */
 type Connections = 'single' | 'sticky' | 'reuse';
 
 type View = Pick<EndpointIndex, 'ofService' | 'ejections'>;
-
-/** Returns a route's key in the proxy's counters. */
-export function routeId(route: HttpRoute): string {
-  return createHash('sha256').update(routeName(route)).digest('hex').slice(0, 15);
-}
+type ContentOf = (id: string) => Uint8Array | undefined;
 
 /** Builder of the map's lines. An unchanged service costs no new text. */
 export class RouteMap {
   readonly #view: View;
+  readonly #contentOf: ContentOf;
   readonly #known = new WeakMap<ServiceAssignment, { state: string; lines: string[] }>();
 
-  constructor(view: View) {
+  constructor(view: View, contentOf: ContentOf) {
     this.#view = view;
+    this.#contentOf = contentOf;
   }
 
   lines(services: readonly ServiceAssignment[], proxy: ProxyAssignment): string[] {
@@ -37,17 +44,29 @@ export class RouteMap {
     const { http } = service;
     if (http === undefined) return [];
     const connections = this.#connectionsOf(service);
-    const state = `${connections} ${usesAcme}`;
+    const secrets = http.guardedRoutes?.filter((one) => this.#secretOf(one) !== undefined).length;
+    const state = `${connections} ${usesAcme} ${secrets}`;
     const known = this.#known.get(service);
     if (known?.state === state) return known.lines;
-    const lines = routesOf(http).map((route) => {
-      const scheme = route.certificateId === undefined ? (usesAcme ? 'none' : 'http') : 'https';
-      const fields = ['vip', http.vip, route.port, connections, scheme, routeId(route)];
+    const routes = routesOf(http);
+    const shared = serviceFlags(routes);
+    const kind = shared === '' ? ROUTE_KINDS.open : ROUTE_KINDS.guarded;
+    const lines = routes.flatMap((route) => {
+      const own = connections === 'reuse' && route.scheme ? 'single' : connections;
+      const fields = [kind, http.vip, route.port, own, schemeOf(route, usesAcme), routeId(route)];
+      const [flags, backend] = [shared + routeFlags(route), backendSuffix(route)];
+      if (flags + backend !== '') fields.push(`+${flags}`, backend);
       if (service.balancing?.canary !== undefined) fields.push('canary');
-      return `${routeName(route)}/ ${fields.join(':')}`;
+      const options = optionEntries(route, this.#secretOf(route));
+      return [`${routeName(route)}/ ${fields.join(':')}`, ...options];
     });
+    if (shared.includes(ROUTE_FLAGS.spelling)) lines.push(...ownerEntries(http.vip, routes));
     this.#known.set(service, { state, lines });
     return lines;
+  }
+
+  #secretOf({ authId }: RouteAssignment): Uint8Array | undefined {
+    return authId === undefined ? undefined : this.#contentOf(authId);
   }
 
   /** A reused connection stays with its task, so reuse is only for tasks that are all alike. */
@@ -60,4 +79,11 @@ export class RouteMap {
     }
     return this.#view.ejections.hasAny(id) ? 'single' : 'reuse';
   }
+}
+
+/** Returns the fate of a request without TLS: it is served, sent to HTTPS, or has `none` of both. */
+function schemeOf(route: RouteAssignment, usesAcme: boolean): 'http' | 'https' | 'none' {
+  if (!wantsCertificate(route)) return 'http';
+  if (route.certificateId !== undefined) return 'https';
+  return usesAcme ? 'none' : 'http';
 }

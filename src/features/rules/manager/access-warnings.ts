@@ -24,6 +24,7 @@ import {
 } from '../../../protocol/options/access-labels.ts';
 import { HTTP_PROXY_NAME, isHttpProxy } from '../../../protocol/options/http-routes.ts';
 import { formatRestriction, restrictionKey } from '../../../protocol/options/port-restrictions.ts';
+import { isProtected } from '../../../protocol/options/route-options.ts';
 import {
   parseRules,
   RULE_LABELS,
@@ -204,10 +205,32 @@ function proxyRules(view: StateView, service: ServiceRecord): string[] {
       `a rule for ${HTTP_PROXY_NAME} matches no HTTP request: for the proxy, use "outside"`,
     routes !== undefined &&
       deniesAddress &&
-      `a rule for a client's address refuses no HTTP request to service ${spec.Name}: it sees only the proxy, use "weft http enable --from"`,
+      `a rule for a client's address refuses no HTTP request to service ${spec.Name}: it sees only the proxy, give the route from=SUBNET`,
+    routes?.some((route) => !isProtected(route)) === true &&
+      sourcesOf(service, ['denyFrom']).some((one) => 'name' in one || one.kind === 'hosts') &&
+      `a client that the deny list of service ${spec.Name} names can still use its HTTP routes, as an outside client: give them from=SUBNET or auth=SECRET`,
+    namesProxyPort(service) &&
+      `a rule for port 80 or 443 matches no HTTP request to service ${spec.Name}: name the port of its tasks, ${routes?.[0]?.port}`,
     leavesDenial &&
       `the ingress network denies by default, but service ${spec.Name} is on the open network ${HTTP_PROXY_NAME}: give it an allow list`,
   ].filter((warning) => warning !== false);
+}
+
+/** Checks for a rule that names a port of the proxy, on which nothing leads to the tasks. */
+function namesProxyPort(service: ServiceRecord): boolean {
+  const { routes, ports } = service;
+  if (routes === undefined) return false;
+  const used = [...routes.map(({ port }) => port), ...ports.map(({ TargetPort }) => TargetPort)];
+  const { allowFrom, denyFrom } = rulesOf(service) ?? {};
+  return [allowFrom, denyFrom]
+    .flatMap((text) => parseRules(text ?? ''))
+    .some(
+      ({ source, ports: [first, last] = [0, 0] }) =>
+        source.kind === 'outside' &&
+        first === last &&
+        [80, 443].includes(first) &&
+        !used.includes(first),
+    );
 }
 
 /** Checks for a subnet that can match the HTTP proxy: all of IPv4, or a part of its network. */

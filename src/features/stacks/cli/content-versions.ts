@@ -13,6 +13,7 @@ import {
   NAMESPACE_LABEL,
   scopedName,
 } from '../../../protocol/docker/namespace.ts';
+import { readRoutes, renamedSecrets } from '../../../protocol/options/http-routes.ts';
 import type { DataSpec, ServiceSpec } from '../compose/api-objects.ts';
 import type { Problem } from '../compose/stack-error.ts';
 import type { StackPlan } from '../compose/stack-plan.ts';
@@ -168,7 +169,8 @@ function withNames(
     ConfigName: config.get(one.ConfigName) ?? one.ConfigName,
   }));
   const ContainerSpec = { ...container, ...(Secrets && { Secrets }), ...(Configs && { Configs }) };
-  return { ...spec, TaskTemplate: { ...spec.TaskTemplate, ContainerSpec } };
+  const Labels = { ...spec.Labels, ...renamedSecrets(spec.Labels, secret) };
+  return { ...spec, Labels, TaskTemplate: { ...spec.TaskTemplate, ContainerSpec } };
 }
 
 /** Selects the versions that no service, rollback or task needs once `changes` are applied. */
@@ -183,10 +185,16 @@ export async function unusedVersions(
     ({ ID, Spec, PreviousSpec, UpdateStatus }) => {
       // An update makes the current spec the previous one, except during a canary.
       const losesPrevious = updated.includes(ID) && UpdateStatus?.Canary === undefined;
-      return [Spec?.TaskTemplate, losesPrevious ? undefined : PreviousSpec?.TaskTemplate];
+      return [Spec, losesPrevious ? undefined : PreviousSpec];
     },
   );
   const tasks = await client.tasks({ 'desired-state': ['ready', 'running'] });
-  const used = new Set([...needed, ...tasks.map(({ Spec }) => Spec)].flatMap(contentIdsOf));
+  const used = new Set(
+    [...needed.map((spec) => spec?.TaskTemplate), ...tasks.map(({ Spec }) => Spec)].flatMap(
+      contentIdsOf,
+    ),
+  );
+  for (const { auth = '' } of needed.flatMap((spec) => readRoutes(spec?.Labels)))
+    used.add(found.secrets.get(auth)?.ID);
   return superseded.filter(({ content }) => !used.has(content.ID));
 }

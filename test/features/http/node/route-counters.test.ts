@@ -1,7 +1,7 @@
 import { type Test, test } from 'tap';
 import { addHttpMetrics } from '../../../../src/features/http/node/http-metrics.ts';
+import { routeId } from '../../../../src/features/http/node/option-entries.ts';
 import { RouteCounters } from '../../../../src/features/http/node/route-counters.ts';
-import { routeId } from '../../../../src/features/http/node/route-map.ts';
 import { Metrics } from '../../../../src/io/metrics.ts';
 import { ROUTE_COUNTERS } from '../../../../src/protocol/messages/request-counts.ts';
 import { PROXY, routed, SampleNode } from './sample-proxies.ts';

@@ -12,6 +12,7 @@ import {
   formatRoutes,
   HTTP_OPTION,
   parseRoutes,
+  renamedSecrets,
 } from '../../../../protocol/options/http-routes.ts';
 import type { OptionRow } from '../../../../protocol/options/option.ts';
 import {
@@ -55,13 +56,20 @@ export function convertAddresses(service: Section, labels: Labels): Labels {
   return { [label]: sources.join(',') };
 }
 
-export function convertRoutes(service: Section, labels: Labels): Labels {
+/** @param secrets - Names in the cluster by key. Another value of `auth` is a name in the cluster. */
+export function convertRoutes(
+  service: Section,
+  labels: Labels,
+  secrets: ReadonlyMap<string, string>,
+): Labels {
   const { label, composeKey: key } = HTTP_OPTION;
-  if (!service.node.entries.has(key)) return {};
-  const routes = service.parsedList(key, (texts) => parseRoutes(texts.join(',')));
-  if (routes.length === 0) return {};
+  const routes = service.node.entries.has(key)
+    ? service.parsedList(key, (texts) => parseRoutes(texts.join(',')))
+    : [];
+  if (routes.length === 0) return renamedSecrets(labels, secrets);
   refuseBoth(service, HTTP_OPTION, labels);
-  return { [label]: formatRoutes(routes) };
+  const own = { [label]: formatRoutes(routes) };
+  return { ...own, ...renamedSecrets(own, secrets) };
 }
 
 export function convertRules(service: Section, labels: Labels, scope: RuleScope): Labels {

@@ -129,7 +129,7 @@ export async function convertService(
       ...convertRules(service, ownLabels, { ...objects, networks: objects.networks.names }),
       ...convertPolicies(service, ownLabels),
       ...addresses,
-      ...convertRoutes(service, ownLabels),
+      ...convertRoutes(service, ownLabels, objects.secrets.names),
       ...restrictions,
       ...(container.Image === undefined ? {} : { [IMAGE_LABEL]: container.Image }),
       ...(runtime === 'process' ? { [RUNTIME_LABEL]: 'process' } : {}),
