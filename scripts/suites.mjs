@@ -112,6 +112,7 @@ const SLOW_FILES = [
 export const CLUSTER_GROUPS = [
   [
     'e2e/{cluster/ssh,diagnostics/capture,http/own-certificates,http/visibility,network/ipv6}',
+    'e2e/http/protected-routes',
     'e2e/services/{canary,in-force,logs,proxies,service-flags,service-run,stack}',
   ],
   [

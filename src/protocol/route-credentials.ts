@@ -1,5 +1,5 @@
-/** Pattern of the hashes that htpasswd writes. */
-const HASH = /^(?:\$(?:apr1|[156y]|2[abxy]?)\$|\{SHA\})/;
+/** Pattern of the hashes that htpasswd writes, also with the doubled dollars of Compose. */
+const HASH = /^(?:\$\$?(?:apr1|[156y]|2[abxy]?)\$|\{SHA\})/;
 const USERS_MAX = 1_000;
 
 /**
@@ -13,7 +13,8 @@ export function parseCredentials(data: Uint8Array): string[] {
   const credentials = lines.flatMap((line, at) => {
     if (/^\s*(?:#|$)/.test(line)) return [];
     const [, password] = /^[^:\s\p{C}][^:\p{C}]*:(\P{C}+)$/u.exec(line) ?? [];
-    if (password === undefined) {
+    // A byte that is not UTF-8 has become U+FFFD, which no browser would send.
+    if (password === undefined || line.includes('\ufffd')) {
       throw new RangeError(`line ${at + 1} is invalid, expected USER:PASSWORD`);
     }
     if (!HASH.test(password)) return line;

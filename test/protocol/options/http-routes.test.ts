@@ -69,3 +69,60 @@ test('an accepted route is one word of ASCII, and reads back the same', async (t
   await fc.assert(property, { numRuns: 3_000 });
   t.ok(accepted > 30);
 });
+
+test('options follow their route, and have one spelling', (t) => {
+  const cases = {
+    '*:80 */api:81,plain': '*:80,*/api:81,plain',
+    'a.test:80, from=10.0.0.0/8 from=[fd00::1],from=10.0.0.0/8,b.test:80':
+      'a.test:80,from=10.0.0.0/8,from=fd00::1,b.test:80',
+    'a.test/x:80,strip,scheme=h2c,compress,auth="staff"':
+      'a.test/x:80,auth=staff,scheme=h2c,compress,strip',
+    'a.test:80,temporary,redirect=https://b.test:8443/x/':
+      'a.test:80,redirect=https://b.test:8443/x,temporary',
+    'a.test:80,header="Cache-Control: a, b=\\"c\\"",header=Server:':
+      'a.test:80,header="cache-control:a, b=\\"c\\"",header=server:',
+    'plain:80,compress plain:80,compress': 'plain:80,compress',
+  };
+  for (const [text, spelled] of Object.entries(cases)) {
+    t.equal(formatRoutes(parseRoutes(text)), spelled, text);
+    t.same(parseRoutes(spelled), parseRoutes(text));
+  }
+  t.end();
+});
+
+test('a slip in an option is refused, and never leaves an open route', (t) => {
+  const cases = {
+    'one of from': ['form=::1', 'From=::1', 'allow=::1'],
+    'from=VALUE': ['from', 'from=', 'from=""', 'from= ::1', 'from="::1'],
+    'an address': ['from=any', 'from=office', 'from=10.0.0', 'from="::1,::2"', 'from=::1;auth=a'],
+    'HOST[/PREFIX]:PORT': ['from=::1,10.0.0.0/8', 'from=::1,fd00::1', 'private', 'from:10.0.0.0/8'],
+    '': ['from=10.0.0.0/33', 'from =::1'],
+    'the name of a secret': ['auth=ann:password', 'auth=/run/secrets/a'],
+    'one value': ['auth=a,auth=b', 'header=Server:a,header=server:b'],
+    'one set of options': ['from=::1 a.test:80'],
+    'plain without a value': ['plain=false'],
+    'a route with a prefix': ['strip'],
+    'redirect=URL': ['temporary'],
+    'a URL such as': [
+      'b.test',
+      '/',
+      '//b.test',
+      'https://b.test/?q',
+      'https://u@b.test',
+      'ftp://b',
+    ].map((one) => `redirect=${one}`),
+    'https or h2c': ['scheme=http2'],
+    'NAME:VALUE in ASCII': ['header=Server', 'header="Server: ü"', 'header="Server: a\nb"'],
+    'one of access-control': ['header=Set-Cookie:a'],
+  };
+  for (const [expected, texts] of Object.entries(cases)) {
+    for (const text of texts) {
+      const refusal = { name: 'RangeError', message: `expected ${expected}` };
+      t.throws(() => parseRoutes(`a.test:80,${text}`), refusal, text);
+    }
+  }
+  t.throws(() => parseRoutes('a.test:80,from=10.0.0.1/8'), /host bits are set/);
+  for (const text of ['from=::1,a.test:80', 'a.test/x:80;from=fd00::1', 'a.test:80;auth=a'])
+    t.throws(() => parseRoutes(text), /expected a comma between a route and its option/, text);
+  t.end();
+});

@@ -1,13 +1,12 @@
 import type { ManagerPart } from '../../../manager/manager-part.ts';
 import type { SharedAssignments } from '../../../manager/orchestration/term.ts';
-import { httpNetworkOf } from '../../../manager/state/lookup.ts';
 import { certificateStatuses, certificateWarnings } from './certificate-status.ts';
 import { httpRoutes } from './http-api.ts';
 import { HttpAssignments } from './http-assignments.ts';
 import { KeptCertificates } from './kept-certificates.ts';
 import { chainWarnings, ownCertificate, ownCertificateChanged } from './own-certificates.ts';
 import { httpProxyOf } from './proxy-lookup.ts';
-import { admitToProxy } from './route-rules.ts';
+import { admitToProxy, featuresOfRoutes } from './route-rules.ts';
 import { httpWarnings } from './route-warnings.ts';
 
 /** HTTP routes of services, their proxy and its certificates. */
@@ -27,10 +26,7 @@ export const HTTP_PART = {
   admit: admitToProxy,
   admitSecret: ownCertificate,
   secretChanged: ownCertificateChanged,
-  inUse: (view) =>
-    httpNetworkOf(view)
-      ? [{ feature: 'http-routes', user: 'HTTP routes', joinRefusal: 'with HTTP routes' }]
-      : [],
+  inUse: featuresOfRoutes,
   warnings: httpWarnings,
   problems: (view, nowMs) => [...certificateWarnings(view, nowMs), ...chainWarnings(view, nowMs)],
 } as const satisfies ManagerPart;

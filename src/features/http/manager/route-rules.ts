@@ -9,7 +9,7 @@ import { usesHttpNetwork } from '../../../manager/spec/service-rules.ts';
 import { clusterOf } from '../../../manager/state/cluster.ts';
 import type { StateView } from '../../../manager/state/cluster-state.ts';
 import { httpNetworkOf } from '../../../manager/state/lookup.ts';
-import type { ServiceChange, ServiceGrant } from '../../../manager/state/part-rules.ts';
+import type { FeatureUse, ServiceChange, ServiceGrant } from '../../../manager/state/part-rules.ts';
 import { nameKey } from '../../../manager/state/record-keys.ts';
 import type { NetworkRecord, ServiceRecord } from '../../../manager/state/records.ts';
 import type { Draft } from '../../../manager/state/state-writer.ts';
@@ -50,6 +50,14 @@ export function admitToProxy(
     ...(usesHttpNetwork({ spec, ...fields }) && { taskNetworkId: id }),
     ...(fields.routes && { vipNetworkId: id }),
   };
+}
+
+export function* featuresOfRoutes(view: StateView): Iterable<FeatureUse> {
+  if (httpNetworkOf(view) === undefined) return;
+  yield { feature: 'http-routes', user: 'HTTP routes', joinRefusal: 'with HTTP routes' };
+  if (![...view.select(ROUTED_SERVICES)].some(({ routes }) => routes?.some(hasOptions))) return;
+  const user = 'options of HTTP routes';
+  yield { feature: 'http-options', user, joinRefusal: `with ${user}` };
 }
 
 /**

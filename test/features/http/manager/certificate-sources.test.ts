@@ -103,7 +103,10 @@ test('a removed certificate serves until every host has its successor', async (t
   const { lab, agent, weft, own, issue, served, status, kept } = await start(t, 'a.test', 'b.test');
   const pem = await own('shop', ['a.test', 'b.test', 'unused.test']);
   t.match(await weft('secret rm shop'), /shop serves until ACME has replaced it: "weft secret rm/);
-  t.match(await weft('secret ls --format {{.Name}}'), /^weft-http-fallback-\w+\s*$/);
+  t.match((await lab.get('/secrets')).body, {
+    length: 1,
+    0: { Spec: { Name: /^weft-http-fallback-/ } },
+  });
   await lab.restartManager();
   await agent.connect();
   const ordered = await issue('a.test');
