@@ -86,6 +86,15 @@ for (const version of HAPROXY_VERSIONS) {
         const from = (address: string) => `PROXY TCP4 ${address} 10.0.0.1 1 80\r\n${request}`;
         t.match(await proxy.exchange(from(VISITOR), BALANCER), `"x-forwarded-for":"${VISITOR}"`);
         t.match(await proxy.exchange(from(CDN), BALANCER), '"x-forwarded-for":"1.1.1.1"');
+        const binary = Buffer.from(
+          '0d0a0d0a000d0a515549540a2111000cc63364070a00000100010050',
+          'hex',
+        ).toString('latin1');
+        t.match(
+          await proxy.exchange(binary + request, BALANCER),
+          `"x-forwarded-for":"${VISITOR}"`,
+          'version 2',
+        );
         t.equal(await proxy.exchange(request, BALANCER), '');
         t.match(await proxy.exchange(from(VISITOR)), /^HTTP\/1.1 400/);
         const flags = [

@@ -16,7 +16,7 @@ for (const version of HAPROXY_VERSIONS) {
     const task = new EventEmitter();
     const server = echoServer((request, response) => {
       const [url = ''] = request.url!.split('?');
-      if (url === '/links') response.setHeader('link', Array(300).fill('</a>'));
+      if (url === '/links') response.setHeader('link', Array(490).fill('</a>'));
       if (url === '/cut') return request.socket.destroy();
       if (url === '/500') return response.writeHead(500).end();
       if (!url.startsWith('/quiet')) return describeRequest(request, response);
@@ -37,8 +37,8 @@ for (const version of HAPROXY_VERSIONS) {
     const failures = async () =>
       (await proxy.socket.send(`show events ${FAILURE_RING}`)).match(/<.*>/g) ?? [];
 
-    await t.test('headers may have 60 KB, and 300 fields', async (t) => {
-      const cookie = Array.from({ length: 150 }, (_, at) => `c${at}=${'x'.repeat(390)}`);
+    await t.test('headers may have 60,000 bytes, and 500 fields', async (t) => {
+      const cookie = Array.from({ length: 150 }, (_, at) => `c${at}=${'x'.repeat(394)}`);
       const reply = await client.get('http://a.test', { headers: { cookie: cookie.join('; ') } });
       t.equal(reply.headers?.cookie, cookie.join('; '));
       const session = await h2();

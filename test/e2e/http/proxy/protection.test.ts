@@ -1,5 +1,7 @@
 // Tests that the options `from` and `auth` fail closed, with each supported HAProxy.
+
 import { once } from 'node:events';
+import { readFileSync } from 'node:fs';
 import { connect } from 'node:http2';
 import { test } from 'tap';
 import { describeRequest, echoServer } from '../../../support/http/echo-server.ts';
@@ -205,3 +207,23 @@ for (const version of HAPROXY_VERSIONS) {
     });
   });
 }
+
+test('an older configuration serves no route of a protected service', {
+  skip: !canMakeLab() && 'needs root',
+}, async (t) => {
+  const config = readFileSync('test/fixtures/haproxy-30dc63b.cfg', 'utf8');
+  const proxy = await LoneProxy.start(t, '3.0', {}, config);
+  await proxy.serve(echoServer(), 3000);
+  await proxy.route([
+    'shop.test:3000 shop.test/admin:3000,from=::1',
+    'blog.test:3000 zip.test:3000,compress',
+  ]);
+  const statuses = {
+    'shop.test/admin': 404,
+    'shop.test/%61dmin': 404,
+    'blog.test': 200,
+    'zip.test': 200,
+  };
+  for (const [url, status] of Object.entries(statuses))
+    t.has(await proxy.client().get(`http://${url}`), { status }, url);
+});
