@@ -2,6 +2,8 @@ import type { ServiceSpec } from '../../protocol/docker/service-spec.ts';
 import type { UnconfirmedNode } from '../../protocol/messages/confirmation-messages.ts';
 import { accessLabelsOf } from '../../protocol/options/access-labels.ts';
 import { ADDRESS_LABEL } from '../../protocol/options/floating-addresses.ts';
+import { formatRoutes } from '../../protocol/options/http-routes.ts';
+import { isProtected } from '../../protocol/options/route-options.ts';
 import { denyByDefaultOf } from '../../protocol/options/traffic-rules.ts';
 import { limitsAccess } from '../objects/access-limits.ts';
 import type { ClusterState } from '../state/cluster-state.ts';
@@ -10,7 +12,7 @@ import type { ServiceRecord } from '../state/records.ts';
 
 /** Protection of a service, a network or the cluster, with the revisions of its last changes. */
 interface Protection {
-  /** Rules, port restrictions, network default or encryption, as text for comparisons. */
+  /** Rules, port restrictions, protected routes, network default or encryption, as text for comparisons. */
   readonly limits: string;
   readonly limitedAt: number;
   readonly ports: ReadonlySet<string>;
@@ -104,7 +106,9 @@ export class ProtectiveChanges {
 }
 
 function limitsOf(service: ServiceRecord): string {
-  return limitsAccess(service) ? JSON.stringify(accessLabelsOf(service.spec.Labels)) : '';
+  const labels = limitsAccess(service) ? JSON.stringify(accessLabelsOf(service.spec.Labels)) : '';
+  const { routes = [] } = service;
+  return routes.some(isProtected) ? labels + formatRoutes(routes) : labels;
 }
 
 function unprotected(spec: ServiceSpec | undefined): Protection {

@@ -68,6 +68,23 @@ test('a route is private on every node once its command has returned', {
     t.same(await tasks(), before);
   });
 
+  await t.test('the command fails while a proxy cannot learn of the protection', async (t) => {
+    const [{ netns } = undefined as never] = await runningTasks(cluster, 'weft-http', 2);
+    const signal = (name: string) =>
+      lab.exec(netns, ['sh', '-c', `pkill ${name} --ns $$ --nslist net -x haproxy`]);
+    await signal('-STOP');
+    const other = `other.test:${SITE_PORT},from=::1`;
+    const update = (...flags: string[]) => manager.weft('service', 'update', ...flags, 'shop');
+    await t.rejects(update('--wait-timeout', '3s', '--http-add', other), {
+      code: 1,
+      stderr: /host\d/,
+    });
+    await signal('-CONT');
+    await update();
+    t.same(await statuses('http://other.test'), [403]);
+    await update('--http-rm', 'other.test');
+  });
+
   await t.test('the log has refused and served requests', async (t) => {
     for (const status of [403, 200])
       t.ok(

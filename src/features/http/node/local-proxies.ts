@@ -3,7 +3,7 @@ import type { Loop, Scope } from '../../../core/scope.ts';
 import { KeptDescriptors } from '../../../io/linux/netns-descriptors.ts';
 import type { Node } from '../../../node/node.ts';
 import { routesOf } from '../../../protocol/http-protocol.ts';
-import { HTTP_PROXY_NAME } from '../../../protocol/options/http-routes.ts';
+import { formatRoutes, HTTP_PROXY_NAME } from '../../../protocol/options/http-routes.ts';
 import type { ServiceAssignment, TaskAssignment } from '../../../protocol/session-protocol.ts';
 import { ProxyRefusal, ProxySocket } from './proxy-socket.ts';
 import { RouteMap } from './route-map.ts';
@@ -16,6 +16,8 @@ const START_MS_MAX = 30_000;
 /** Errors of a proxy that does not listen yet, or no longer. */
 const ABSENT = new Set(['ECONNREFUSED', 'ECONNRESET', 'EPIPE', 'ENOENT', 'ESRCH']);
 
+const NO_ROUTES = 'no routes';
+
 /** State of one HAProxy, as far as this agent has set it. */
 interface Proxy {
   /** IDs of the certificates by host name, empty for an earlier agent's. BOUNDED by the routes. */
@@ -23,6 +25,8 @@ interface Proxy {
   /** Certificates that HAProxy has refused, by host name. BOUNDED by the routes. */
   readonly refused: Map<string, { readonly id: string; readonly reason: string }>;
   map: string | undefined;
+  /** Protected routes in the map, as text. `NO_ROUTES` for a new task, and undefined if unknown. */
+  protection: string | undefined;
   readonly loaded: PromiseWithResolvers<void>;
   readonly sockets: KeptDescriptors;
 }
@@ -42,7 +46,7 @@ export class LocalProxies {
   #thumbprint: string | undefined;
   #absentSinceMs: number | undefined;
   #hasFailed = false;
-  /** Callers of {@link untilCurrent}. BOUNDED by the assignments during one run and its back-off. */
+  /** Callers of {@link untilCurrent}. BOUNDED by the assignments until the proxies have them. */
   readonly #waiting: (() => void)[] = [];
 
   constructor(node: LocalProxiesDeps, scope: Scope) {
@@ -95,7 +99,10 @@ export class LocalProxies {
     if (this.#service !== undefined || this.#proxies.size > 0) this.#loop.wake();
   }
 
-  /** Waits for an attempt to load the current routes. Returns undefined without a proxy. */
+  /**
+   * Waits for an attempt to load the current routes, and until no proxy serves with an earlier
+   * protection. Returns undefined without a proxy.
+   */
   untilCurrent(): Promise<void> | undefined {
     if (this.started.length + this.#waiting.length === 0) return undefined;
     this.#loop.wake();
@@ -106,7 +113,9 @@ export class LocalProxies {
   untilLoaded({ id, serviceId }: TaskAssignment): Promise<void> | undefined {
     if (serviceId !== this.#service?.id) return undefined;
     this.wake();
-    return this.#proxyOf(id).loaded.promise;
+    const proxy = this.#proxyOf(id);
+    proxy.protection ??= NO_ROUTES;
+    return proxy.loaded.promise;
   }
 
   /** Runs `work` with the socket of each started proxy. Returns false if one did not listen. */
@@ -143,6 +152,7 @@ export class LocalProxies {
       certificates: undefined,
       refused: new Map(),
       map: undefined,
+      protection: undefined,
       loaded: Promise.withResolvers<void>(),
       sockets: new KeptDescriptors(),
     };
@@ -160,8 +170,17 @@ export class LocalProxies {
       return delayMs;
     } finally {
       this.#hasFailed = hasFailed;
-      for (const resolve of this.#waiting.splice(0, callers)) resolve();
+      if (this.#isProtected()) for (const resolve of this.#waiting.splice(0, callers)) resolve();
     }
+  }
+
+  /** A task that stops has closed its socket, but still takes a request on each open connection. */
+  #isProtected(): boolean {
+    const wanted = protectionOf(this.#node.known.services);
+    const safe: (string | undefined)[] = [wanted, NO_ROUTES];
+    return (
+      wanted === '' || this.started.every((id) => safe.includes(this.#proxies.get(id)?.protection))
+    );
   }
 
   async #loadAll(): Promise<number | undefined> {
@@ -189,6 +208,7 @@ export class LocalProxies {
       const map = lines.join('\n');
       if (map !== proxy.map) await socket.setMap(lines);
       proxy.map = map;
+      proxy.protection = protectionOf(services);
       proxy.loaded.resolve();
       hasLoaded = true;
     });
@@ -254,4 +274,9 @@ export class LocalProxies {
     proxy.certificates = loaded;
     return [...wanted].every(([host, id]) => !id || loaded.has(host) || proxy.refused.has(host));
   }
+}
+
+function protectionOf(services: readonly ServiceAssignment[]): string {
+  const routes = services.flatMap(({ http }) => http?.guardedRoutes ?? []);
+  return formatRoutes(routes) + routes.map(({ authId = '' }) => authId).join('');
 }
