@@ -7,6 +7,7 @@ import { EXEC_API } from './exec/host/exec-api.ts';
 import { EXEC_REQUESTS } from './exec/manager/exec-requests.ts';
 import { RUNS } from './exec/manager/runs-part.ts';
 import { acmeOnThread } from './http/acme/acme-thread.ts';
+import { checkName } from './http/acme/name-check.ts';
 import { acmePart } from './http/manager/acme-part.ts';
 import { DNS_ORDERS } from './http/manager/dns-part.ts';
 import { HTTP_PART } from './http/manager/http-part.ts';
@@ -32,5 +33,5 @@ export const PARTS: readonly ManagerPart[] = [
 
 /** Returns {@link PARTS}, and the parts that do I/O. */
 export function systemParts(): readonly HostedPart[] {
-  return [...PARTS, acmePart(acmeOnThread()), EXEC_API];
+  return [...PARTS, acmePart(acmeOnThread(), checkName), EXEC_API];
 }

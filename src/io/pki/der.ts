@@ -33,6 +33,11 @@ export function derParts(der: Uint8Array): Uint8Array[] {
   return parts;
 }
 
+/** Returns a value without its tag and length. */
+export function derContent(der: Uint8Array): Uint8Array {
+  return der.subarray(headerOf(der, 0).start);
+}
+
 /** Returns the start and end offsets of the content of the DER value at `at`. */
 function headerOf(der: Uint8Array, at: number): { readonly start: number; readonly end: number } {
   const first = der[at + 1] ?? 0;

@@ -1,6 +1,6 @@
 // Records of ACME. They have private keys, so no response, event or log shows them.
 
-import type { AcmeProblem } from '../../protocol/pki/acme.ts';
+import type { AcmeProblem, NameSighting, RenewalAdvice } from '../../protocol/pki/acme.ts';
 import type { SiteCertificate } from '../../protocol/pki/site-certificate.ts';
 
 /** Failed attempts in a row. */
@@ -11,6 +11,10 @@ export interface AcmeFailure extends Pick<AcmeProblem, 'type' | 'detail'> {
   readonly earliestAtMs: number;
   /** Times of the last failed validations, oldest first. BOUNDED by their hourly limit. */
   readonly validationsAtMs: readonly number[];
+  /** The leader's own check of the name, with which it compares later ones. */
+  readonly seen?: NameSighting;
+  /** Times at which a change of `seen` has ended the back-off. BOUNDED by their daily limit. */
+  readonly changesAtMs?: readonly number[];
 }
 
 /** Account at one CA. BOUNDED by the directories that the cluster has used. */
@@ -43,5 +47,12 @@ export interface IssuedCertificate extends SiteCertificate {
   /** Chain and key in PEM, as base64. */
   readonly data: string;
   readonly directory: string;
+  /** Absent if an older weft has stored the certificate. */
+  readonly obtainedAtMs?: number;
+  /** 0 if a user has asked for the renewal. */
   readonly renewAtMs: number;
+  /** The CA's window, in which `renewAtMs` was chosen. */
+  readonly window?: RenewalAdvice['window'];
+  /** Time at which to ask for the window again. Absent until the first request. */
+  readonly adviceAtMs?: number;
 }

@@ -73,6 +73,10 @@ const listingSchema = component('HttpListing', () => ({
         Failures: integer.describe('Failed attempts in a row to obtain a certificate.'),
         Error: optional(text, 'Last problem, with its remedy.'),
         NextAttemptAt: optional(time, 'Time of the next order or renewal.'),
+        Order: optional(
+          z.enum(['pending', 'delayed']),
+          'Present while a new certificate is due. `delayed` if `Error` holds up its order.',
+        ),
       }),
     }),
   ),
@@ -93,6 +97,18 @@ export const HTTP_ROUTES = {
     request: 'POST /weft/http/disable',
     summary: 'Remove the HTTP proxy',
     returns: 'The proxy is removed. Routes and certificates stay.',
+    errors: ['NotAManager'],
+  },
+  HttpRenew: {
+    request: 'POST /weft/http/renew',
+    summary: 'Order new certificates for host names',
+    description: 'The old certificates serve until then. `Order` in the list shows the progress.',
+    body: lazy(() =>
+      closedObject({
+        Hosts: listOf(given).min(1, 'expected a host name').describe('Host names of routes.'),
+      }),
+    ),
+    returns: 'The orders are due.',
     errors: ['NotAManager'],
   },
   HttpList: {

@@ -1,7 +1,8 @@
 // Tests certificates by ACME, with pebble, HAProxy, three managers and a floating address.
-import { readdirSync, readFileSync } from 'node:fs';
+import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'tap';
+import type { HttpListing } from '../../../src/protocol/messages/http-messages.ts';
 import { Pebble } from '../../support/http/pebble.ts';
 import { createSite, SITE_PORT, SiteClient } from '../../support/http/site-client.ts';
 import { hasBrowser, launchBrowser, openTab } from '../../support/lab/browser.ts';
@@ -12,6 +13,8 @@ import { leaderOf, logOnFailure, startManagers } from '../../support/lab/manager
 
 const HOSTS = Array.from({ length: 20 }, (_, at) => `site-${at + 10}.test`);
 const SITE = 'site-10.test';
+const DAY_MS = 86_400_000;
+const HMAC_KEY = 'HjudV5qnbreN-n9WyFSH-t4HXuEx_XFen45zuxY-G1h6fr74V3cUM_dVlwQZBWmc';
 const routes = (hosts: readonly string[]) => hosts.map((host) => `${host}:${SITE_PORT}`).join();
 
 test('the leader obtains and renews certificates', {
@@ -27,9 +30,13 @@ test('the leader obtains and renews certificates', {
   const [manager = first] = others;
   const [address] = floatingAddresses(manager.host, 200);
   const [ca, brief] = await Promise.all([
-    Pebble.start(t, lab, 'ca', { address }),
+    Pebble.start(t, lab, 'ca', { address, externalAccounts: { customer: HMAC_KEY } }),
     Pebble.start(t, lab, 'brief', { address, validitySeconds: 24 }),
   ]);
+  const inDays = (days: number) => new Date(Date.now() + days * DAY_MS);
+  const window = { start: inDays(40), end: inDays(41) };
+  ca.window = window;
+  for (const { host } of agents) ca.resolveFor(t, lab, host);
   const outside = lab.addHost('outside');
   const clientOf = (target: string) => {
     const one = new SiteClient(outside, target, { ca: ca.root + brief.root });
@@ -52,6 +59,23 @@ test('the leader obtains and renews certificates', {
   const placement = ['--network', 'back', '--constraint', `node.hostname==${manager.host.name}`];
   await createSite(manager, 'shop', '--http', routes(HOSTS), ...placement);
 
+  await t.test(
+    'a CA that needs an external account says so, and refuses a wrong key',
+    async (t) => {
+      for (const [name, key] of Object.entries({ eab: HMAC_KEY, wrong: 'A'.repeat(43) })) {
+        writeFileSync(join(lab.folder, name), `${key}\n`);
+        await manager.weft('secret', 'create', name, join(lab.folder, name));
+      }
+      const flags = ['--runtime', 'process', '--email', 'ops@example.com', '--address', address];
+      await manager.weft('http', 'enable', ...flags, ...ca.flags);
+      const [unbound] = await listed('the CA has refused', ([one]) => one?.Error !== '');
+      t.match(unbound, { Error: /^The CA admits only its customers/ });
+      const wrong = ['--acme-eab-kid', 'customer', '--acme-eab-secret', 'wrong'];
+      await manager.weft('http', 'enable', '--detach', ...wrong);
+      await t.rejects(manager.weft('http', 'renew', SITE), /The external account is of no use/);
+    },
+  );
+
   await t.test('20 hosts get one order each, although the leader dies during four', async (t) => {
     // The leader has stored the URLs of two orders, and never learns those of two more.
     let withheld = 0;
@@ -60,8 +84,7 @@ test('the leader obtains and renews certificates', {
       withheld += Number(isLost);
       return isLost;
     };
-    const flags = ['--runtime', 'process', '--email', 'ops@example.com', '--address', address];
-    await manager.weft('http', 'enable', ...flags, ...ca.flags);
+    await manager.weft('http', 'enable', '--detach', '--acme-eab-secret', 'eab');
     await eventually('four orders wait', async () => withheld >= 4 || undefined, 120_000);
     await (await leaderOf(agents)).kill();
     ca.withholds = () => false;
@@ -87,6 +110,25 @@ test('the leader obtains and renews certificates', {
       status: 308,
       responseHeaders: { location: `https://${SITE}/a?b` },
     });
+  });
+
+  await t.test("the CA's window sets the renewal, and a user may ask for it earlier", async (t) => {
+    const isAdvised = ({ Certificate }: HttpListing['Routes'][number]) => {
+      const at = new Date(Certificate.NextAttemptAt ?? 0);
+      return window.start <= at && at <= window.end;
+    };
+    await eventually('every renewal is in the window', async () => {
+      const { Routes } = (await manager.api.json('GET', '/weft/http')) as HttpListing;
+      return Routes.every(isAdvised) || undefined;
+    });
+    const { serialNumber } = await client.certificate(SITE);
+    t.equal((await manager.weft('http', 'renew', SITE)).stdout, `${SITE}\n`);
+    const isNew = async () => (await client.certificate(SITE)).serialNumber !== serialNumber;
+    await eventually('the new certificate serves', async () => (await isNew()) || undefined);
+    const [replaced = ''] = ca.replaced;
+    const serial = Buffer.from(replaced.replace(/.*\./, ''), 'base64url').toHex();
+    t.equal(BigInt(`0x${serial}`), BigInt(`0x${serialNumber}`));
+    t.ok(ca.advised.includes(replaced));
   });
 
   const skip = !hasBrowser() && 'needs chromium-headless-shell';
@@ -130,6 +172,13 @@ test('the leader obtains and renews certificates', {
     await client.until('https://closed.test/', 200, 120_000);
   });
 
+  await t.test('a changed DNS record ends the back-off', async (t) => {
+    // After the second failure, the next attempt is minutes away.
+    await t.rejects(manager.weft('http', 'renew', 'elsewhere.test'), /Another server has answered/);
+    await ca.dns('clear-a', 'elsewhere.test');
+    await client.until('https://elsewhere.test/', 200, 90_000);
+  });
+
   await t.test('no disk, log or event has a key', async (t) => {
     const filesIn = (folder: string) =>
       readdirSync(folder, { recursive: true, withFileTypes: true })
@@ -141,10 +190,10 @@ test('the leader obtains and renews certificates', {
     const inMemory = await eventually('the node has stored every certificate', async () => {
       const files = filesIn(join(manager.runDirectory, 'contents'));
       if (files.some((file) => file.endsWith('.new'))) return undefined;
-      return files.map(read).filter(hasKey).length >= HOSTS.length + 2 ? files : undefined;
+      return files.map(read).filter(hasKey).length >= HOSTS.length + 3 ? files : undefined;
     });
     const bundles = inMemory.map(read).filter(hasKey);
-    t.equal(bundles.length, HOSTS.length + 2, 'the search finds the keys in memory');
+    t.equal(bundles.length, HOSTS.length + 3, 'the search finds the keys in memory');
     const { stdout } = await lab.exec(outside, ['stat', '-fc%T', ...inMemory]);
     t.same(new Set(stdout.trim().split('\n')), new Set(['tmpfs']));
     // The store's form of a key is the end of the base64 of its bundle.
@@ -182,7 +231,7 @@ test('the leader obtains and renews certificates', {
     const ordered = ca.orders.length;
     await manager.weft('http', 'enable', ...ca.flags);
     await update('--http', routes(HOSTS), 'shop');
-    const isLasting = ({ Expires = '' }) => Date.parse(Expires) > Date.now() + 86_400_000;
+    const isLasting = ({ Expires = '' }) => Date.parse(Expires) > Date.now() + DAY_MS;
     await listed('the first CA is back', (all) => all.every(isLasting));
     await update('--label-rm', 'weft.address', 'weft-http');
     for (const { host } of agents) {

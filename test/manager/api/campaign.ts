@@ -2,7 +2,7 @@ import type { Test } from 'tap';
 import { settle } from '../../support/manager/manager-lab.ts';
 import type { ApiDocument, Operation } from '../../support/manager/openapi.ts';
 import { type ApiAnswer, ApiLab, type ApiRequest, type HostRole } from './api-lab.ts';
-import { BODIES, CONFIG_ID, SECRET_ID } from './sound-requests.ts';
+import { BODIES, CONFIG_ID, PREPARATIONS, SECRET_ID } from './sound-requests.ts';
 
 /** Maximum number of changes to one lab before a fresh lab replaces it. */
 const CHANGES_MAX = 40;
@@ -91,6 +91,11 @@ export class Campaign {
    */
   async ask(operation: Operation, request: ApiRequest, about: string): Promise<ApiAnswer> {
     const lab = await this.#ready();
+    for (const [id, body] of Object.entries(PREPARATIONS[operation.id] ?? {})) {
+      await lab.call(id, { body });
+      await lab.settle();
+      this.#stored = await lab.everything();
+    }
     const answer = await lab.call(operation.id, await this.#withVersion(lab, operation, request));
     this.note(operation, about, answerProblems(answer));
     const stored = await lab.everything();

@@ -268,6 +268,7 @@ const STEPS: readonly Step[] = [
   { operation: 'AttachmentReady', query: { network: '' }, status: 400 },
   { operation: 'HttpEnable', body: {}, status: 400 },
   { operation: 'HttpEnable', body: { Acme: false, Runtime: 'process' }, status: 200 },
+  { operation: 'HttpRenew', body: { Hosts: ['a.test'] }, status: 400 },
   { operation: 'HttpList', status: 200 },
   { operation: 'HttpDisable', status: 204 },
   { operation: 'ScalingList', status: 200 },

@@ -81,6 +81,7 @@ export const BODIES: Readonly<Record<string, unknown>> = {
     Addresses: ['198.51.100.2'],
     From: ['192.0.2.0/24'],
   },
+  HttpRenew: { Hosts: ['shop.example.com'] },
   ChangeWait: { Revision: 1, Objects: ['a'.repeat(25)], TimeoutMs: 0 },
   NetworkUpdate: { DenyByDefault: 'trial' },
   StoreMigrate: { Etcd: ETCD },
@@ -100,6 +101,18 @@ export const BODIES: Readonly<Record<string, unknown>> = {
   AttachmentCheck: ATTACHMENT_KEY,
   AttachmentPrune: { cniNetwork: 'podman', keep: [{ containerId: 'c1', ifName: 'eth0' }] },
   GossipKeyInstall: { Key: btoa('0123456789abcdef') },
+};
+
+/** Requests without which an operation's valid body is refused, by operation ID. */
+export const PREPARATIONS: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
+  HttpRenew: {
+    HttpEnable: { Email: 'ops@example.com' },
+    ServiceCreate: {
+      Name: 'shop',
+      Labels: { 'weft.http': 'shop.example.com:80' },
+      TaskTemplate: { ContainerSpec: { Image: 'shop' } },
+    },
+  },
 };
 
 /** Valid path and query parameters, by operation ID. Tests make one value invalid at a time. */

@@ -10,12 +10,16 @@ import {
   AcmeError,
   type AcmeOrder,
   type AcmeProblem,
+  type AcmeServer,
   type AcmeSession,
+  type RenewalAdvice,
 } from '../../../protocol/pki/acme.ts';
+import { certificateId } from './certificate-id.ts';
 
 const REQUEST_TIMEOUT_MS = 30_000;
 const RESPONSE_BYTES_MAX = 1024 * 1024;
-const DETAIL_CHARS_MAX = 400;
+/** Limit of a CA's text, with room for a signed link that includes the longest host name. */
+const DETAIL_CHARS_MAX = 1_500;
 /** Maximum number of requests with which to search an account's orders. */
 const SEARCH_REQUESTS_MAX = 200;
 /** Maximum length of a common name (RFC 5280 appendix A). */
@@ -83,16 +87,19 @@ export const ACME_STEPS: AcmeClient = {
   register: (session, email) =>
     withClient(session, async (client) => {
       const contact = email === undefined ? [] : [`mailto:${email}`];
-      await client.createAccount({ termsOfServiceAgreed: true, contact });
+      if (session.url !== undefined) await client.updateAccount({ contact });
+      else await client.createAccount({ termsOfServiceAgreed: true, contact });
       return client.getAccountUrl();
     }),
-  order: (session, value) =>
-    withClient(
-      session,
-      async (client) => (await client.createOrder({ identifiers: [{ type: 'dns', value }] })).url,
-    ),
+  order: (session, host, replaced) =>
+    withClient(session, async (client) => {
+      const replaces = replaced && (await adviceUrl(session)) && certificateId(replaced);
+      return createOrder(client, host, replaces);
+    }),
   findOrder: (session, host) => withClient(session, (client) => findOrder(client, host)),
   advance: (session, order) => withClient(session, (client) => advance(client, order)),
+  renewalAdvice: (server, pem) =>
+    steps.run({ agent: agentFor(server), headers: {} }, () => renewalAdvice(server, pem)),
 };
 
 export function problemOf(error: unknown): AcmeProblem {
@@ -104,16 +111,69 @@ function withClient<T>(
   session: AcmeSession,
   work: (client: acme.Client) => Promise<T>,
 ): Promise<T> {
-  const { directory, roots, key, url } = session;
+  const { directory, roots, key, url, binding } = session;
   const id = JSON.stringify([directory, roots, key, url]);
   // A registration changes its client.
   if (last?.id !== id || url === undefined) {
-    const options = { directoryUrl: directory, accountKey: key, ...(url && { accountUrl: url }) };
-    // A kept connection that the CA closes would look like an outage.
-    const agent = new Agent({ keepAlive: false, ...(roots && { ca: roots }) });
-    last = { id, client: new acme.Client(options), agent };
+    const client = new acme.Client({
+      directoryUrl: directory,
+      accountKey: key,
+      ...(url && { accountUrl: url }),
+      ...(binding && { externalAccountBinding: binding }),
+    });
+    last = { id, client, agent: agentFor(session) };
   }
   return steps.run({ agent: last.agent, headers: {} }, work, last.client);
+}
+
+/** A kept connection that the CA closes would look like an outage. */
+function agentFor({ roots }: AcmeServer): Agent {
+  return new Agent({ keepAlive: false, ...(roots && { ca: roots }) });
+}
+
+async function createOrder(client: acme.Client, host: string, replaces?: string): Promise<string> {
+  const request = { identifiers: [{ type: 'dns', value: host }], ...(replaces && { replaces }) };
+  try {
+    return (await client.createOrder(request)).url;
+  } catch (error) {
+    // Besides `alreadyReplaced`, CAs have several errors for a certificate that they have
+    // forgotten, or that belongs to another account.
+    const { type, retryAfterMs } = problemOf(error);
+    const isUnrelated = ['rateLimited', 'unreachable', 'untrusted'].includes(type);
+    if (!replaces || isUnrelated || retryAfterMs !== undefined) throw error;
+    return createOrder(client, host);
+  }
+}
+
+/** Reads a resource that needs no signature. */
+async function readPublic(url: string) {
+  return (await acme.axios.get(url, { validateStatus: null })).data;
+}
+
+async function adviceUrl({ directory }: AcmeServer): Promise<string | undefined> {
+  const url: unknown = (await readPublic(directory))?.renewalInfo;
+  return typeof url === 'string' ? url.replace(/\/$/, '') : undefined;
+}
+
+async function renewalAdvice(server: AcmeServer, pem: string): Promise<RenewalAdvice | undefined> {
+  const id = certificateId(pem);
+  const url = id && (await adviceUrl(server));
+  if (!url) return undefined;
+  const { suggestedWindow, explanationURL } = (await readPublic(`${url}/${id}`)) ?? {};
+  const window = {
+    startMs: Date.parse(suggestedWindow?.start),
+    endMs: Date.parse(suggestedWindow?.end),
+  };
+  if (!(window.startMs < window.endMs)) {
+    const detail = `the CA suggests ${JSON.stringify(suggestedWindow)}, expected a start before an end`;
+    throw refusal({ detail }, 'refused');
+  }
+  const waitMs = retryAfterMs();
+  return {
+    window,
+    ...(explanationURL && { explanation: printable(explanationURL) }),
+    ...(waitMs && { retryAfterMs: waitMs }),
+  };
 }
 
 /** Reads any resource (section 6.3). The library's `getOrder` needs only a URL. */
@@ -181,7 +241,14 @@ function retryAfterMs(): number | undefined {
   return ms > 0 ? ms : undefined;
 }
 
-/** Converts a problem document (RFC 7807), whose text reaches terminals. */
+/** Cleans a CA's text, which reaches terminals. */
+function printable(text: unknown): string {
+  return String(text)
+    .replaceAll(/[\p{C}\s]+/gu, ' ')
+    .slice(0, DETAIL_CHARS_MAX);
+}
+
+/** Converts a problem document (RFC 7807). */
 function refusal(
   { type, detail }: { readonly type?: unknown; readonly detail?: unknown },
   outcome: AcmeProblem['outcome'],
@@ -189,9 +256,7 @@ function refusal(
 ): AcmeError {
   return new AcmeError({
     type: /(?:^|:)(\w{1,64})$/.exec(String(type ?? ''))?.[1] ?? 'other',
-    detail: String(detail ?? 'no details')
-      .replaceAll(/[\p{C}\s]+/gu, ' ')
-      .slice(0, DETAIL_CHARS_MAX),
+    detail: printable(detail ?? 'no details'),
     outcome,
     ...(retryAfterMs && { retryAfterMs }),
   });

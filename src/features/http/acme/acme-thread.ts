@@ -27,5 +27,6 @@ export function acmeOnThread(): AcmeClient {
     order: remote('order'),
     findOrder: remote('findOrder'),
     advance: remote('advance'),
+    renewalAdvice: remote('renewalAdvice'),
   };
 }

@@ -20,6 +20,8 @@ import {
   PROXY_OPTIONS,
 } from '../../../protocol/options/http-routes.ts';
 import { RUNTIMES } from '../../../protocol/options/runtimes.ts';
+import { problemText, wholeSeconds } from './certificate-text.ts';
+import { RENEW_FLAGS, renew } from './renew-command.ts';
 import { givenSettings, SETTING_FLAGS } from './setting-flags.ts';
 
 const CA_BYTES_MAX = 32 * 1024;
@@ -69,6 +71,12 @@ export function fillHttp(command: WeftCommand, cli: Cli): void {
     .description('Remove the HTTP proxy; routes and certificates stay')
     .action(() => cli.client().call('POST /weft/http/disable'));
   command
+    .command('renew')
+    .description('Order new certificates now; the old ones serve until then')
+    .argument('<host...>', 'Host name of a route')
+    .addFlags(RENEW_FLAGS)
+    .action((hosts: string[], flags: Parsed<typeof RENEW_FLAGS>) => renew(cli, hosts, flags));
+  command
     .command('ls')
     .alias('list')
     .description('List the HTTP routes, with their certificates')
@@ -88,10 +96,11 @@ export function fillHttp(command: WeftCommand, cli: Cli): void {
 async function enable(cli: Cli, flags: EnableFlags): Promise<void> {
   const { terminal } = cli;
   const { email, acmeDirectory, acmeCa, image } = flags;
-  if (flags.acme === false && (email ?? acmeDirectory ?? acmeCa) !== undefined) {
-    throw refused(
-      'Cannot use --no-acme with --email, --acme-directory or --acme-ca: expected one kind',
-    );
+  const settings = givenSettings(flags);
+  const { AcmeEabKid, AcmeEabSecret } = settings;
+  const acmeFlag = email ?? acmeDirectory ?? acmeCa ?? AcmeEabKid ?? AcmeEabSecret;
+  if (flags.acme === false && acmeFlag !== undefined) {
+    throw refused('Cannot use --no-acme with --email or an --acme flag: expected one kind');
   }
   const unlessEmpty = (list: readonly string[]) => (list.length === 0 ? undefined : list);
   const hasAuth = flags.withRegistryAuth === true;
@@ -101,7 +110,7 @@ async function enable(cli: Cli, flags: EnableFlags): Promise<void> {
     );
   }
   const body = {
-    ...givenSettings(flags),
+    ...settings,
     Acme: flags.acme === false ? false : undefined,
     Email: email,
     AcmeDirectory: acmeDirectory,
@@ -130,13 +139,12 @@ async function readRoots({ terminal }: Cli, file: string): Promise<string> {
 
 function routeRow(route: HttpListing['Routes'][number]): Row {
   const { Route, Service, Port, Options = [], Certificate } = route;
-  const { Source, Secret, ExpiresAt, Failures, Error: problem = '', NextAttemptAt } = Certificate;
+  const { Source, Secret, ExpiresAt, Error: problem = '', NextAttemptAt } = Certificate;
   const none = NextAttemptAt !== undefined && problem === '' ? 'ordering' : 'none';
   const sources = { acme: 'ACME', secret: `secret ${Secret}`, none, plain: 'plain HTTP' };
-  const next = Failures > 0 ? ` Next attempt: ${wholeSeconds(NextAttemptAt)}.` : '';
   return {
     Certificate: sources[Source],
-    Error: problem + next,
+    Error: problemText(Certificate),
     Expires: wholeSeconds(ExpiresAt),
     ID: Route,
     Options: Options.join(','),
@@ -144,8 +152,4 @@ function routeRow(route: HttpListing['Routes'][number]): Row {
     Route,
     Service: Service.Name,
   };
-}
-
-function wholeSeconds(timestamp = ''): string {
-  return timestamp.replace(/\.\d+/, '');
 }

@@ -17,12 +17,15 @@ import {
   renewalAtMs,
 } from './acme-schedule.ts';
 import { orderByDns, usesDns } from './dns-orders.ts';
+import { bindingOf } from './external-account.ts';
 
 /** Pauses between the steps of an order, which grow unless the CA names one. */
 const POLL_MS = 500;
 const POLL_MS_MAX = 10_000;
 /** Time after which an unfinished order makes room for others. The next attempt resumes it. */
 const ORDER_MS_MAX = 180_000;
+/** Link with which Let's Encrypt ends the pause of a name that has failed too often. */
+const UNPAUSE_LINK = /https:\S+\/unpause\b/;
 
 /**
  * Single attempts at one CA. Each stores its progress before it goes on, and ends with a stored
@@ -41,13 +44,13 @@ export class AcmeAttempts {
 
   /** Creates the account, or gives it the current contact. */
   async register(): Promise<void> {
-    const { directory, roots, email } = this.#settings;
+    const { directory, email } = this.#settings;
     const known = this.#term.state.find('acme-accounts', directory);
     const account: AcmeAccountRecord = known ?? { id: directory, ...(await this.#client.newKey()) };
     if (known === undefined) await this.#write((draft) => draft.save('acme-accounts', account));
     const { key, thumbprint } = account;
     try {
-      const url = await this.#client.register({ directory, roots, key }, email);
+      const url = await this.#register(account);
       const registered = { url, ...(email && { email }) };
       const record = { id: directory, key, thumbprint, registered };
       await this.#write((draft) => draft.save('acme-accounts', record));
@@ -55,6 +58,21 @@ export class AcmeAttempts {
       if (!(error instanceof AcmeError)) throw error;
       await this.#write((draft) => this.#failAccount(draft, error.problem));
       this.#term.log.warn({ directory, error: error.message }, 'cannot register an ACME account');
+    }
+  }
+
+  async #register({ key, registered }: AcmeAccountRecord): Promise<string> {
+    const { directory, roots, email } = this.#settings;
+    const session = { directory, roots, key };
+    // A CA may accept a binding only once.
+    if (registered) return this.#client.register({ ...session, url: registered.url }, email);
+    const bound = bindingOf(this.#term.state, this.#settings);
+    try {
+      return await this.#client.register({ ...session, ...bound }, email);
+    } catch (error) {
+      if (!(error instanceof AcmeError && bound.binding)) throw error;
+      if (!['unauthorized', 'malformed'].includes(error.problem.type)) throw error;
+      throw new AcmeError({ ...error.problem, type: 'binding' }, { cause: error });
     }
   }
 
@@ -73,7 +91,11 @@ export class AcmeAttempts {
       log.info({ host, expires: new Date(issued.notAfterMs).toISOString() }, 'certificate issued');
     } catch (error) {
       if (!(error instanceof AcmeError)) throw error;
-      await this.#write((draft) => this.#fail(draft, host, error.problem));
+      const { detail } = error.problem;
+      // A pause comes as a rate limit, but only the user ends it, and then need not wait.
+      const paused = { type: 'paused', detail, outcome: 'refused' } as const;
+      const problem = UNPAUSE_LINK.test(detail) ? paused : error.problem;
+      await this.#write((draft) => this.#fail(draft, host, problem));
       log.warn({ host, error: error.message }, 'cannot obtain a certificate');
     }
   }
@@ -89,13 +111,14 @@ export class AcmeAttempts {
       this.#write((draft) =>
         draft.save('certificates', { ...certificateAt(draft, host, directory), order }),
       );
-    const known = certificateAt(state, host, directory).order;
+    const { order: known, issued } = certificateAt(state, host, directory);
     const { key } = known ?? (await this.#client.newKey());
     // The key comes first. It tells the next leader to look for an order whose URL was lost.
     if (known === undefined) await store({ key });
     let url = known && (known.url ?? (await this.#client.findOrder(session, host)));
     scope.signal.throwIfAborted();
-    url ??= await this.#client.order(session, host);
+    const replaced = issued?.directory === directory ? atob(issued.data) : undefined;
+    url ??= await this.#client.order(session, host, replaced);
     if (url !== known?.url) await store({ key, url });
     const untilMs = clock.nowMs() + ORDER_MS_MAX;
     for (let turn = 1; ; turn += 1) {
@@ -121,7 +144,8 @@ export class AcmeAttempts {
       if (!facts.names.includes(host)) throw new RangeError('it is for another host');
       if (facts.notAfterMs <= nowMs) throw new RangeError("it has expired by the leader's clock");
       const renewAtMs = renewalAtMs(facts, nowMs);
-      return { ...facts, id: newId(random), data: btoa(pem), directory, renewAtMs };
+      const content = { id: newId(random), data: btoa(pem) };
+      return { ...facts, ...content, directory, obtainedAtMs: nowMs, renewAtMs };
     } catch (error) {
       const detail = `the certificate is of no use: ${errorText(error)}`;
       throw new AcmeError({ type: 'other', detail, outcome: 'refused' }, { cause: error });

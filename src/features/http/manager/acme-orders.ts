@@ -1,7 +1,7 @@
 import type { Loop } from '../../../core/scope.ts';
 import type { AcmeAccountRecord } from '../../../manager/state/acme-records.ts';
 import type { ManagerContext } from '../../../manager/state/manager-context.ts';
-import type { AcmeClient } from '../../../protocol/pki/acme.ts';
+import type { AcmeClient, NameCheck } from '../../../protocol/pki/acme.ts';
 import { AcmeAttempts } from './acme-attempts.ts';
 import {
   type AcmeSettings,
@@ -11,8 +11,11 @@ import {
   dueAtMs,
   keptUntilMs,
 } from './acme-schedule.ts';
+import { usesDns } from './dns-orders.ts';
 import { DATE_CHECK_MS, hostCertificates, needsOrders, proxyNodes } from './host-certificates.ts';
+import { NameWatch } from './name-watch.ts';
 import { httpProxyOf } from './proxy-lookup.ts';
+import { RenewalWindows } from './renewal-windows.ts';
 
 const CONCURRENT_ORDERS_MAX = 4;
 /** Delay that joins the changes of the store into one plan. */
@@ -32,6 +35,8 @@ export class AcmeOrders {
   readonly #term: ManagerContext;
   readonly #client: AcmeClient;
   readonly #loop: Loop;
+  readonly #names: NameWatch;
+  readonly #windows: RenewalWindows;
   /** Hosts with a running attempt. BOUNDED by CONCURRENT_ORDERS_MAX. */
   readonly #running = new Set<string>();
   /** Monotonic time since which a proxy answers challenges, while hosts wait for orders. */
@@ -39,9 +44,11 @@ export class AcmeOrders {
   #isWaitingForProxies = false;
   #revision = -1;
 
-  constructor(term: ManagerContext, client: AcmeClient) {
+  constructor(term: ManagerContext, client: AcmeClient, checkName: NameCheck) {
     this.#term = term;
     this.#client = client;
+    this.#names = new NameWatch(term, checkName);
+    this.#windows = new RenewalWindows(term, client);
     this.#loop = term.scope.loop('certificates', () => this.#plan());
     term.state.subscribe(() => this.#stateChanged(), term.scope.signal);
     this.#stateChanged();
@@ -64,6 +71,8 @@ export class AcmeOrders {
     const hosts = new Set(
       chosen.byHost.keys().filter((host) => settings && needsOrders(state, chosen, host, nowMs)),
     );
+    this.#names.follow([...hosts]);
+    this.#windows.follow([...hosts]);
     this.#isWaitingForProxies = false;
     const nextAtMs = settings && this.#startAttempts(settings, [...hosts], nowMs);
     const unused = [...state.all('certificates')].filter(
@@ -106,12 +115,12 @@ export class AcmeOrders {
     }
     if (due.length === 0) return laterAtMs;
     const waitMs = this.#untilProxiesAnswer(account);
-    this.#isWaitingForProxies = waitMs > 0;
-    if (waitMs > 0) return nowMs + waitMs;
-    due.sort((a, b) => (a.failure?.count ?? 0) - (b.failure?.count ?? 0));
-    for (const { id } of due)
+    const ready = waitMs > 0 ? due.filter(({ id }) => usesDns(state, id)) : due;
+    this.#isWaitingForProxies = ready.length < due.length;
+    ready.sort((a, b) => (a.failure?.count ?? 0) - (b.failure?.count ?? 0));
+    for (const { id } of ready)
       this.#start(id, () => attempts.obtain(id, { key: account.key, url: registered.url }));
-    return laterAtMs;
+    return this.#isWaitingForProxies ? Math.min(nowMs + waitMs, laterAtMs) : laterAtMs;
   }
 
   /** A failed validation counts against the CA's limits, so none is asked for in vain. */

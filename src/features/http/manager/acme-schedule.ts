@@ -3,8 +3,9 @@
 import type { AcmeFailure, CertificateRecord } from '../../../manager/state/acme-records.ts';
 import type { StateView } from '../../../manager/state/cluster-state.ts';
 import type { Draft } from '../../../manager/state/state-writer.ts';
+import { ACME_SETTINGS } from '../../../protocol/options/acme-settings.ts';
 import { DEFAULT_ACME_DIRECTORY, PROXY_OPTIONS } from '../../../protocol/options/http-routes.ts';
-import type { AcmeProblem } from '../../../protocol/pki/acme.ts';
+import type { AcmeProblem, AcmeServer, NameSighting } from '../../../protocol/pki/acme.ts';
 import type { SiteCertificate } from '../../../protocol/pki/site-certificate.ts';
 import { httpProxyOf } from './proxy-lookup.ts';
 
@@ -18,11 +19,19 @@ const RETRY_MS_MAX = { host: 6 * HOUR_MS, account: HOUR_MS } as const;
 const RETRY_AFTER_MS_MAX = 7 * 24 * HOUR_MS;
 /** Let's Encrypt's limit of failed validations per host, account and hour. */
 const VALIDATIONS_PER_HOUR_MAX = 5;
+/** First delay after a name has changed. The CA's resolver may still have had the old record. */
+const RETRY_AFTER_CHANGE_MS = 120_000;
+/**
+ * Number of changes a day up to which one more ends the back-off, by the answer that follows it.
+ * The addresses of a CDN change all the time, and must leave validations for the real move.
+ */
+const CHANGES_PER_DAY_MAX = { other: 1, none: 3, cluster: 5 } as const;
 
-export interface AcmeSettings {
-  readonly directory: string;
-  readonly roots: string | undefined;
+export interface AcmeSettings extends AcmeServer {
   readonly email: string | undefined;
+  readonly eabKid: string | undefined;
+  /** Name of the secret with the HMAC key. */
+  readonly eabSecret: string | undefined;
 }
 
 /** Returns undefined unless the leader is to order certificates. */
@@ -34,6 +43,8 @@ export function acmeSettingsOf(view: StateView): AcmeSettings | undefined {
     directory: labels[directory.label] || DEFAULT_ACME_DIRECTORY,
     roots: labels[ca.label] || undefined,
     email: labels[email.label] || undefined,
+    eabKid: labels[ACME_SETTINGS.AcmeEabKid.label] || undefined,
+    eabSecret: labels[ACME_SETTINGS.AcmeEabSecret.label] || undefined,
   };
 }
 
@@ -97,8 +108,9 @@ export function nextFailure(
     nowMs + Math.min(limitMs, RETRY_AFTER_MS_MAX),
     (validationsAtMs.at(-VALIDATIONS_PER_HOUR_MAX) ?? -HOUR_MS) + HOUR_MS,
   );
-  const delayMs = Math.min(FIRST_RETRY_MS * RETRY_FACTOR ** (count - 1), RETRY_MS_MAX[holder]);
+  const delayMs = Math.min(backOffMs(before, count, nowMs), RETRY_MS_MAX[holder]);
   return {
+    ...before,
     type,
     detail,
     count,
@@ -108,13 +120,68 @@ export function nextFailure(
   };
 }
 
-/** Ends every back-off, as far as the CA's limits allow. */
-export function retryOrders(draft: Draft): void {
-  for (const table of ['acme-accounts', 'certificates'] as const) {
+/** Grows anew from the name's last change, and is longer while another server has the name. */
+function backOffMs(before: AcmeFailure | undefined, count: number, nowMs: number): number {
+  const sinceChangeMs = nowMs - (before?.changesAtMs?.at(-1) ?? Number.NEGATIVE_INFINITY);
+  const delayMs = Math.min(
+    FIRST_RETRY_MS * RETRY_FACTOR ** (count - 1),
+    Math.max(RETRY_AFTER_CHANGE_MS, sinceChangeMs * (RETRY_FACTOR - 1)),
+  );
+  return before?.seen?.answer === 'other' ? delayMs * RETRY_FACTOR : delayMs;
+}
+
+/**
+ * Returns the failure after a check of its name, unless it stays the same. Only a change ends the
+ * back-off, because the CA may fail where the leader succeeds. New addresses count even without an
+ * answer, because many hosts cannot reach their own public address.
+ */
+export function afterSighting(
+  failure: AcmeFailure,
+  seen: NameSighting,
+  nowMs: number,
+): AcmeFailure | undefined {
+  const { seen: known, changesAtMs = [], count } = failure;
+  const { addresses, answer } = seen;
+  if (known === undefined) {
+    // A first check that comes late may have missed the change.
+    return { ...(answer === 'cluster' && count > 1 ? withoutBackOff(failure) : failure), seen };
+  }
+  const hasMoved = addresses.length > 0 && addresses.join() !== known.addresses.join();
+  const hasArrived = answer === 'cluster' && known.answer !== 'cluster';
+  const recent = changesAtMs.filter((atMs) => Math.abs(nowMs - atMs) < 24 * HOUR_MS);
+  if ((hasMoved || hasArrived) && recent.length < CHANGES_PER_DAY_MAX[answer]) {
+    return { ...withoutBackOff(failure), seen, changesAtMs: [...recent, nowMs] };
+  }
+  const hasLeft = answer !== 'cluster' && known.answer === 'cluster';
+  return hasLeft ? { ...failure, seen: { ...known, answer } } : undefined;
+}
+
+function withoutBackOff(failure: AcmeFailure): AcmeFailure {
+  return { ...failure, retryAtMs: failure.earliestAtMs };
+}
+
+/** Ends every back-off in the tables, as far as the CA's limits allow. */
+export function retryOrders(
+  draft: Draft,
+  tables: readonly ('acme-accounts' | 'certificates')[] = ['acme-accounts', 'certificates'],
+): void {
+  for (const table of tables) {
     for (const record of [...draft.all(table)]) {
       const { failure } = record;
       if (failure === undefined || failure.retryAtMs === failure.earliestAtMs) continue;
-      draft.save(table, { ...record, failure: { ...failure, retryAtMs: failure.earliestAtMs } });
+      draft.save(table, { ...record, failure: withoutBackOff(failure) });
     }
   }
+}
+
+/** Makes a host's order due. Its certificate serves until the next one exists. */
+export function renewNow(draft: Draft, host: string): void {
+  const record = draft.find('certificates', host);
+  if (record === undefined) return;
+  const { issued, failure } = record;
+  draft.save('certificates', {
+    ...record,
+    ...(issued && { issued: { ...issued, renewAtMs: 0 } }),
+    ...(failure && { failure: withoutBackOff(failure) }),
+  });
 }

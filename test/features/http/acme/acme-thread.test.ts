@@ -11,6 +11,18 @@ import { reservePort } from '../../../support/unique.ts';
 
 type Answer = readonly [status: number, body: unknown, headers?: Record<string, string>];
 
+/** Example of RFC 9773 appendix A, whose serial number begins with a zero byte. */
+const RFC_CERTIFICATE = `-----BEGIN CERTIFICATE-----
+MIIBQzCB66ADAgECAgUAh2VDITAKBggqhkjOPQQDAjAVMRMwEQYDVQQDEwpFeGFt
+cGxlIENBMCIYDzAwMDEwMTAxMDAwMDAwWhgPMDAwMTAxMDEwMDAwMDBaMBYxFDAS
+BgNVBAMTC2V4YW1wbGUuY29tMFkwEwYHKoZIzj0CAQYIKoZIzj0DAQcDQgAEeBZu
+7cbpAYNXZLbbh8rNIzuOoqOOtmxA1v7cRm//AwyMwWxyHz4zfwmBhcSrf47NUAFf
+qzLQ2PPQxdTXREYEnKMjMCEwHwYDVR0jBBgwFoAUaYhba4dGQEHhs3uEe6CuLN4B
+yNQwCgYIKoZIzj0EAwIDRwAwRAIge09+S5TZAlw5tgtiVvuERV6cT4mfutXIlwTb
++FYN/8oCIClDsqBklhB9KAelFiYt9+6FDj3z4KGVelYM5MdsO3pK
+-----END CERTIFICATE-----`;
+const RFC_ID = 'aYhba4dGQEHhs3uEe6CuLN4ByNQ.AIdlQyE';
+
 const problem = (type: string, detail = 'no') => ({
   type: `urn:ietf:params:acme:error:${type}`,
   detail,
@@ -27,7 +39,12 @@ test('the client reports what a CA answers', async (t) => {
       const { payload } = (await json(request)) as { payload: string };
       if (payload) payloads.push([url, JSON.parse(Buffer.from(payload, 'base64url').toString())]);
     }
-    const directory = { newNonce: `${at}/nonce`, newAccount: `${at}/new`, newOrder: `${at}/order` };
+    const directory = {
+      newNonce: `${at}/nonce`,
+      newAccount: `${at}/new`,
+      newOrder: `${at}/order`,
+      renewalInfo: `${at}/advice/`,
+    };
     const [status, body, headers] = answers[url]?.shift() ?? [200, directory];
     response.writeHead(status, { 'replay-nonce': 'n', ...headers }).end(JSON.stringify(body));
   }).listen(await reservePort(), '127.0.0.1');
@@ -45,6 +62,8 @@ test('the client reports what a CA answers', async (t) => {
   answers['/new'] = [[200, {}, { location: session.url }]];
   t.equal(await client.register(account, 'new@example.com'), session.url);
   t.has(payloads.at(-1), ['/account', { contact: ['mailto:new@example.com'] }], 'a known key');
+  await client.register(session, 'next@example.com');
+  t.same(payloads.at(-1), ['/account', { contact: ['mailto:next@example.com'] }], 'a known URL');
   const created: Answer = [201, {}, { location: `${at}/1` }];
   t.equal(await order([400, problem('badNonce')], created), `${at}/1`);
   t.same(await order([429, problem('rateLimited', 'a\n\u001b[2Jb'), { 'retry-after': '7200' }]), {
@@ -57,6 +76,44 @@ test('the client reports what a CA answers', async (t) => {
   t.match(await order([503, 'busy', later]), { outcome: 'transient', retryAfterMs: /^3\d{6}$/ });
   t.has(await order([400, problem('caa')]), { type: 'caa', outcome: 'refused' });
   t.match(await order([302, '', { location: `${at}/dir` }]), { detail: /^status 302 from/ });
+  const link = `https://ca.test/sfe/v1/unpause?jwt=${'a'.repeat(800)}`;
+  t.same(await order([429, problem('rateLimited', `Please visit: ${link}`)]), {
+    type: 'rateLimited',
+    detail: `Please visit: ${link}`,
+    outcome: 'transient',
+  });
+
+  const replace = async (...given: Answer[]) => {
+    answers['/order'] = given;
+    const before = payloads.length;
+    await problemOf(client.order(session, 'a.test', RFC_CERTIFICATE));
+    return payloads.slice(before).map(([, payload]) => (payload as { replaces?: string }).replaces);
+  };
+  t.same(await replace(created), [RFC_ID]);
+  t.same(await replace([409, problem('alreadyReplaced')], created), [RFC_ID, undefined]);
+  t.same(await replace([429, problem('rateLimited')], created), [RFC_ID]);
+  const advise = (answer: Answer, pem = RFC_CERTIFICATE) => {
+    answers[`/advice/${RFC_ID}`] = [answer];
+    return problemOf(client.renewalAdvice(account, pem));
+  };
+  const suggestedWindow = { start: '1970-01-01T00:00:01Z', end: '1970-01-01T01:00:02+01:00' };
+  const advice = { suggestedWindow, explanationURL: 'https://ca.test/\u001b' };
+  t.same(await advise([200, advice, { 'retry-after': '60' }]), {
+    window: { startMs: 1_000, endMs: 2_000 },
+    explanation: 'https://ca.test/ ',
+    retryAfterMs: 60_000,
+  });
+  const empty = { suggestedWindow: { ...suggestedWindow, end: suggestedWindow.start } };
+  for (const body of [empty, null, 'text'])
+    t.match(await advise([200, body]), { detail: /expected a start before an end$/ });
+  t.has(await advise([404, problem('malformed')]), { outcome: 'refused' });
+  t.equal(await advise([200, advice], cert), undefined, "a certificate without its issuer's key");
+  answers['/dir'] = [
+    [200, {}],
+    [200, {}],
+  ];
+  t.equal(await advise([200, advice]), undefined, 'a CA without renewal information');
+  t.same(await replace(created), [undefined]);
 
   const advance = (url: string, isAsked = false) =>
     problemOf(client.advance(session, { host: 'a.test', url, key, isAsked }));

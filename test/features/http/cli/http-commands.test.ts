@@ -59,6 +59,8 @@ test('`http enable` passes its flags on, and refuses contradictions', async (t) 
   for (const [flags, message] of [
     ['', 'expected --email or --no-acme'],
     [' --no-acme --email a@b.test', 'Cannot use --no-acme with --email'],
+    [' --no-acme --acme-eab-kid 1', 'Cannot use --no-acme with'],
+    [' --email a@b.test --acme-eab-kid 1 --acme-eab-secret s', 'there is no secret s'],
     [' --with-registry-auth', 'Cannot use --with-registry-auth alone: expected --image'],
     [' --email nobody', /--email.*expected an address such as/],
     [

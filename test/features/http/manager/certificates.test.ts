@@ -1,147 +1,14 @@
 // Tests the choice, orders and renewal of certificates, with a test clock and a simulated CA.
 
-import { type Test, test } from 'tap';
-import { acmePart } from '../../../../src/features/http/manager/acme-part.ts';
-import { certificateWarnings } from '../../../../src/features/http/manager/certificate-status.ts';
+import { test } from 'tap';
 import type { HTTP_PART } from '../../../../src/features/http/manager/http-part.ts';
-import { PARTS } from '../../../../src/features/manager-parts.ts';
-import { type AcmeClient, AcmeError, type AcmeProblem } from '../../../../src/protocol/pki/acme.ts';
-import { FAKE_CERTIFICATES } from '../../../support/manager/fake-certificates.ts';
-import { describeHost, FakeAgent } from '../../../support/manager/manager-agent.ts';
-import { change } from '../../../support/manager/manager-cluster.ts';
-import { ManagerLab, serviceSpec } from '../../../support/manager/manager-lab.ts';
-
-const MINUTE_MS = 60_000;
-const HOUR_MS = 60 * MINUTE_MS;
-const DAY_MS = 24 * HOUR_MS;
-const CLOSED: AcmeProblem = { type: 'connection', detail: 'refused', outcome: 'invalid' };
-
-/** Simulated CA. A certificate is one line of JSON with its facts. */
-class FakeCa implements AcmeClient {
-  readonly orders: { host: string; directory: string; atMs: number; isOpen: boolean }[] = [];
-  readonly contacts: (string | undefined)[] = [];
-  lifeMs = 90 * DAY_MS;
-  /** Runs after the CA has handled a step, and may fail it or hold its answer. */
-  onStep: (step: string, host: string) => AcmeProblem | Promise<never> | undefined = () =>
-    undefined;
-  nowMs = (): number => 0;
-  #keys = 0;
-
-  newKey: AcmeClient['newKey'] = async () => {
-    this.#keys += 1;
-    return { key: `PRIVATE KEY ${this.#keys}`, thumbprint: `thumbprint-${this.#keys}` };
-  };
-  register: AcmeClient['register'] = async ({ directory }, email) => {
-    this.contacts.push(email);
-    await this.#answer('register', '');
-    return `${directory}/account`;
-  };
-  order: AcmeClient['order'] = async ({ directory }, host) => {
-    const number = this.orders.push({ host, directory, atMs: this.nowMs(), isOpen: true }) - 1;
-    await this.#answer('order', host);
-    return String(number);
-  };
-  findOrder: AcmeClient['findOrder'] = async (_, host) => {
-    const number = this.orders.findIndex((one) => one.host === host && one.isOpen);
-    return number < 0 ? undefined : String(number);
-  };
-  advance: AcmeClient['advance'] = async (_, { host, url }) => {
-    const order = this.orders[Number(url)];
-    if (order?.host !== host) throw new RangeError(`No order ${url} is for ${host}`);
-    order.isOpen = false;
-    await this.#answer('advance', host);
-    return { chain: bundle([host], this.nowMs(), this.lifeMs) };
-  };
-
-  async #answer(step: string, host: string): Promise<void> {
-    const problem = await this.onStep(step, host);
-    if (problem !== undefined) throw new AcmeError(problem);
-  }
-
-  get hosts(): string[] {
-    return this.orders.map(({ host }) => host);
-  }
-}
-
-function bundle(names: readonly string[], notBeforeMs: number, lifeMs: number): string {
-  return JSON.stringify({ names, notBeforeMs, notAfterMs: notBeforeMs + lifeMs });
-}
-
-/** Starts a cluster of two nodes, with the hosts as routes. Only the first node gets a proxy. */
-async function start(t: Test, ...hosts: string[]) {
-  const ca = new FakeCa();
-  const readSite = (pem: string) => JSON.parse(pem.replace(/\n.*/s, ''));
-  const readOwn = (pem: string) => ({ certificate: readSite(pem), isPlainPem: true });
-  const deps = {
-    parts: [...PARTS, acmePart(ca)],
-    certificates: { ...FAKE_CERTIFICATES, readSite, readOwn },
-  };
-  const lab = await ManagerLab.start({ deps });
-  t.teardown(() => lab.stop());
-  const { time } = lab;
-  ca.nowMs = () => time.epochMs();
-  const agents = [await FakeAgent.join(lab, 'edge'), await FakeAgent.join(lab, 'inner')] as const;
-  const [edge, inner] = agents;
-  const labels = (names: string[]) => ({
-    Labels: { 'weft.runtime': 'process', 'weft.http': names.map((one) => `${one}:80`).join() },
-  });
-  await lab.post('/services/create', serviceSpec('shop', 0, labels(hosts)));
-  const confirm = async (): Promise<void> => {
-    const proxy = edge.assignments?.services.find(({ httpProxy }) => httpProxy)?.httpProxy;
-    const acmeThumbprint = proxy?.thumbprint ?? 'none';
-    await edge.report([], { description: { ...describeHost('edge'), acmeThumbprint } });
-    await time.advance(5_000);
-  };
-  const enable = async (settings: object = { Email: 'ops@example.com' }): Promise<void> => {
-    const body = { Runtime: 'process', Constraints: ['node.hostname==edge'], ...settings };
-    t.has(await lab.post('/weft/http/enable', body), { status: 200 });
-    await time.advance(2_000);
-  };
-  return {
-    ca,
-    lab,
-    time,
-    edge,
-    inner,
-    enable,
-    confirm,
-    route: (...names: string[]) => change(lab, 'shop', labels(names)),
-    async serve(): Promise<void> {
-      await enable();
-      await confirm();
-    },
-    async newLeader(): Promise<void> {
-      await lab.restartManager();
-      for (const agent of agents) await agent.connect();
-      await time.advance(5_000);
-    },
-    /** Moves the wall clock, and waits until the leader has noticed that. */
-    async skip(ms: number): Promise<void> {
-      time.setClock(ms - 11 * MINUTE_MS);
-      await time.advance(11 * MINUTE_MS);
-    },
-    async own(Name: string, names: string[], fromMs: number, lifeMs: number): Promise<string> {
-      const Data = btoa(bundle(names, time.epochMs() + fromMs, lifeMs));
-      const Labels = { 'weft.certificate': 'true' };
-      const { body } = await lab.post('/secrets/create', { Name, Data, Labels });
-      await time.advance(1_000);
-      return body.ID;
-    },
-    async status(host: string) {
-      const { Routes } = (await lab.get('/weft/http')).body;
-      return Routes.find(({ Route }: { Route: string }) => Route === host).Certificate;
-    },
-    /** Returns the ID of the certificate that the proxy's node has for a host. */
-    served(host: string): string | undefined {
-      const { services = [], contents = [] } = edge.assignments ?? {};
-      const route = services
-        .flatMap(({ http }) => http?.routes ?? [])
-        .find((one) => one.host === host);
-      return contents.find(({ id }) => id === route?.certificateId)?.id;
-    },
-    warnings: () => certificateWarnings(lab.manager.state, time.epochMs()),
-  };
-}
+import {
+  CLOSED,
+  DAY_MS,
+  HOUR_MS,
+  MINUTE_MS,
+  startAcmeLab as start,
+} from '../../../support/http/acme-lab.ts';
 
 test('a valid own certificate wins, and then the latest expiry', async (t) => {
   const hosts = ['a.test', '*.b.test', 'x.b.test', 'y.x.b.test', '*.c.test'];
@@ -318,7 +185,10 @@ test('a refused contact is reported before a renewal needs the account', async (
   await serve();
   ca.onStep = () => ({ type: 'invalidContact', detail: 'no', outcome: 'refused' });
   await enable({ Email: 'ops@example.invalid' });
-  t.match(await status('a.test'), { Source: 'acme', Error: /with another --email/ });
+  t.match(await status('a.test'), {
+    Source: 'acme',
+    Error: /contact ops@example.invalid: .* --email/,
+  });
   await enable();
   t.notOk((await status('a.test')).Error);
 });
@@ -352,4 +222,49 @@ test('the certificate of a removed route stays until it expires', async (t) => {
   t.ok(lab.manager.state.find('certificates', 'a.test'));
   await lab.time.advance(MINUTE_MS);
   t.same([[...lab.manager.state.all('certificates')], ca.hosts], [[], ['a.test']]);
+});
+
+test('a paused name shows its link, holds no other, and is tried again at once', async (t) => {
+  const { ca, lab, time, serve, status } = await start(t, 'a.test', 'b.test');
+  const detail = 'Please visit: https://ca.test/unpause?jwt=a.b.c';
+  const paused = { type: 'rateLimited', detail, outcome: 'transient' } as const;
+  ca.onStep = (_, host) => (host === 'a.test' ? paused : undefined);
+  await serve();
+  t.match(await status('a.test'), { Error: /link, then run "weft http renew a.test".*=a\.b\.c$/ });
+  t.has(await status('b.test'), { Source: 'acme' });
+  ca.onStep = () => undefined;
+  t.has(await lab.post('/weft/http/renew', { Hosts: ['a.test'] }), { status: 204 });
+  await time.advance(5_000);
+  t.has(await status('a.test'), { Source: 'acme' });
+});
+
+test('an external account is checked, and bound only by the first registration', async (t) => {
+  const { ca, lab, enable, confirm, status } = await start(t, 'a.test');
+  const hmacKey = 'zWNDZM6eQGHWpSRTPal5eIUYFTu7Eaj_-oguysqZ9wG4';
+  await lab.post('/secrets/create', { Name: 'eab', Data: btoa(`${hmacKey}\n`) });
+  await lab.post('/secrets/create', { Name: 'pair', Data: btoa(`kid=1 key=${hmacKey}`) });
+  const Email = 'ops@example.com';
+  for (const [settings, reason] of [
+    [{ AcmeEabKid: '1' }, 'expected both --acme-eab-kid and --acme-eab-secret, or neither'],
+    [{ AcmeEabSecret: 'eab' }, 'expected both --acme-eab-kid and --acme-eab-secret, or neither'],
+    [{ AcmeEabKid: '1', AcmeEabSecret: 'gone' }, 'there is no secret gone'],
+    [{ AcmeEabKid: '1', AcmeEabSecret: 'pair' }, 'only the HMAC key in secret pair, in base64url'],
+  ] as const) {
+    const answer = await lab.post('/weft/http/enable', { Runtime: 'process', Email, ...settings });
+    t.match(answer, { status: 400, body: { message: new RegExp(`${reason}$`) } });
+  }
+  t.has((await lab.get('/weft/http')).body, { Enabled: false });
+  ca.onStep = () => ({ type: 'unauthorized', detail: 'unknown key ID', outcome: 'refused' });
+  await enable({ Email, AcmeEabKid: '1', AcmeEabSecret: 'eab' });
+  t.match(await status('a.test'), { Error: /valid --acme-eab-kid .*Cause: unknown key ID/ });
+  ca.onStep = () => undefined;
+  await enable({ AcmeEabKid: '2' });
+  await confirm();
+  t.has(ca.registrations.at(-1), { binding: { kid: '2', hmacKey } });
+  t.has(await status('a.test'), { Source: 'acme' });
+  await lab.delete('/secrets/eab');
+  await enable({ Email: 'new@example.com' });
+  t.match(ca.registrations.at(-1), { url: /account$/, binding: undefined });
+  await enable({ AcmeDirectory: 'https://other.test/dir' });
+  t.match(ca.registrations.at(-1), { directory: /other/, binding: undefined });
 });

@@ -21,10 +21,14 @@ async function start(t: Test, ...hosts: string[]) {
   const client: Partial<AcmeClient> = {
     newKey: async () => ({ key: `key ${++keys}`, thumbprint: 'thumbprint' }),
     register: async () => 'https://ca.test/account',
+    renewalAdvice: async () => undefined,
   };
   const logs = new Map<string, LogRecord[]>();
   const deps = {
-    parts: [...PARTS, acmePart(client as AcmeClient)],
+    parts: [
+      ...PARTS,
+      acmePart(client as AcmeClient, () => Promise.reject(new Error('DNS-01 needs no check'))),
+    ],
     certificates: {
       ...FAKE_CERTIFICATES,
       readSite: (pem: string) => JSON.parse(pem.replace(/\n.*/s, '')),
