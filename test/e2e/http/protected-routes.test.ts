@@ -108,7 +108,7 @@ test('a route is private on every node once its command has returned', {
         'nobody is admitted',
         async () => `${await statuses(ADMIN, as('ann:first'))}` === '401' || undefined,
       );
-      await t.rejects(manager.weft('doctor'), {
+      t.match(await manager.weft('doctor').catch((error) => error), {
         stdout: /the secret with the passwords of shop.test\/admin is gone/,
       });
       t.match((await add('')).stderr, 'shop.test/admin is now served without its option from');
