@@ -186,14 +186,16 @@ test('the leader obtains and renews certificates', {
         .map(({ parentPath, name }) => join(parentPath, name));
     const read = (path: string) => readFileSync(path, 'latin1');
     const hasKey = (text: string) => text.includes('PRIVATE KEY');
+    // Three more names have a certificate, and the proxy has one for clients without SNI.
+    const keys = HOSTS.length + 4;
     // The holder of the address may get the last certificate before this node.
     const inMemory = await eventually('the node has stored every certificate', async () => {
       const files = filesIn(join(manager.runDirectory, 'contents'));
       if (files.some((file) => file.endsWith('.new'))) return undefined;
-      return files.map(read).filter(hasKey).length >= HOSTS.length + 3 ? files : undefined;
+      return files.map(read).filter(hasKey).length >= keys ? files : undefined;
     });
     const bundles = inMemory.map(read).filter(hasKey);
-    t.equal(bundles.length, HOSTS.length + 3, 'the search finds the keys in memory');
+    t.equal(bundles.length, keys, 'the search finds the keys in memory');
     const { stdout } = await lab.exec(outside, ['stat', '-fc%T', ...inMemory]);
     t.same(new Set(stdout.trim().split('\n')), new Set(['tmpfs']));
     // The store's form of a key is the end of the base64 of its bundle.
