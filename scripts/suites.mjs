@@ -269,6 +269,13 @@ export const SUITES = {
     variants: [{ TRAEFIK: 'old' }, { WEFT_TEST_DOCKERD: CURRENT_ENGINE }],
     install: installForTools,
   },
+  'hand-over': {
+    about: 'the commands of docs/guide/traefik.md, with Traefik 3.7 behind the HTTP proxy',
+    files: ['e2e/tools/traefik-hand-over'],
+    runs: 'ci',
+    stage: 'parallel',
+    install: installForTools,
+  },
   guide: {
     about: 'the commands of docs/guide/first-site.md, with pebble and a current Docker Engine',
     files: ['e2e/tools/first-site'],
