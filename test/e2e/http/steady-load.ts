@@ -7,7 +7,6 @@ import { eventually } from '../../support/lab/cluster.ts';
 import type { LabHost } from '../../support/lab/lab.ts';
 import { tally } from '../../support/lab/services.ts';
 
-const REQUESTS_PER_SECOND = 72;
 /** Number of kept connections of a lane. One alone falls behind on a busy machine. */
 const KEPT_CONNECTIONS = 3;
 const STREAM_ID_MAX = 2 ** 31 - 1;
@@ -15,7 +14,7 @@ const TIMEOUT_MS = 40_000;
 
 /** Host names of one site, without and with a certificate, and the root of that certificate. */
 export interface Site {
-  readonly plainHost: string;
+  readonly plainHost?: string;
   readonly secureHost: string;
   readonly ca: string;
 }
@@ -34,7 +33,10 @@ interface Lane {
  * connections, with HTTP/1.1 and HTTP/2. No request is sent twice.
  */
 export class SteadyLoad {
-  readonly #lanes: readonly Lane[];
+  readonly #lanesTo: (address: string) => readonly Lane[];
+  /** Lanes by address, also of addresses that get no more requests. */
+  readonly #opened = new Map<string, readonly Lane[]>();
+  #lanes: readonly Lane[] = [];
   readonly #timer: NodeJS.Timeout;
   /** Requests without an outcome. BOUNDED by their timeout. */
   readonly #pending = new Set<Promise<void>>();
@@ -42,21 +44,29 @@ export class SteadyLoad {
   readonly #failures: string[] = [];
   #sent = 0;
 
-  constructor(from: LabHost, addresses: readonly string[], { plainHost, secureHost, ca }: Site) {
-    this.#lanes = addresses.flatMap((address) => {
+  constructor(from: LabHost, addresses: readonly string[], site: Site, perSecond = 72) {
+    const { plainHost, secureHost, ca } = site;
+    const secure = `https://${secureHost}`;
+    const first = plainHost === undefined ? secure : `http://${plainHost}`;
+    this.#lanesTo = (address) => {
       const client = () => new SiteClient(from, address, { ca });
       return [
-        newConnections(client(), `http://${plainHost}`),
-        inTurn(() => keptConnection(client(), `http://${plainHost}`)),
-        inTurn(() => keptConnection(client(), `https://${secureHost}`)),
+        newConnections(client(), first),
+        ...[...new Set([first, secure])].map((url) => inTurn(() => keptConnection(client(), url))),
         http2Session(client(), secureHost),
       ].map((lane) => ({ ...lane, name: `${lane.name} at ${address}` }));
-    });
+    };
+    this.moveTo(addresses);
     const startMs = performance.now();
     this.#timer = setInterval(() => {
-      const due = ((performance.now() - startMs) * REQUESTS_PER_SECOND) / 1_000;
+      const due = ((performance.now() - startMs) * perSecond) / 1_000;
       while (this.#sent < due) this.#send(this.#lanes[this.#sent++ % this.#lanes.length]!);
-    }, 1_000 / REQUESTS_PER_SECOND);
+    }, 1_000 / perSecond);
+  }
+
+  /** Sends all further requests to these addresses, as clients do after a change of the DNS. */
+  moveTo(addresses: readonly string[]): void {
+    this.#lanes = addresses.flatMap((one) => this.#opened.getOrInsertComputed(one, this.#lanesTo));
   }
 
   /** Number of requests so far. */
@@ -75,7 +85,7 @@ export class SteadyLoad {
   async close(): Promise<void> {
     clearInterval(this.#timer);
     await Promise.all(this.#pending);
-    for (const lane of this.#lanes) lane.close();
+    for (const lane of [...this.#opened.values()].flat()) lane.close();
   }
 
   #send({ name, send }: Lane): void {
