@@ -1,17 +1,21 @@
-// Requests over TLS through weft's HTTP proxy: beside Traefik, and with many routes.
+// Requests over TLS through weft's HTTP proxy: beside Traefik, with options, and with many routes.
 import { existsSync } from 'node:fs';
 import { HTTP_OPTION, HTTP_PROXY_NAME } from '../../src/protocol/options/http-routes.ts';
+import { formatRouteOptions } from '../../src/protocol/options/route-options.ts';
 import { eventually } from '../../test/support/lab/cluster.ts';
 import { Lab } from '../../test/support/lab/lab.ts';
 import { tasksOf } from '../../test/support/lab/services.ts';
 import { Ground } from '../ground.ts';
 import { type BenchOptions, type Row, row } from '../rows.ts';
-import { loadSite, type SiteLoad, untilAnswered } from './site-load.ts';
+import { countLogged } from './access-log.ts';
+import { askOnce, loadSite, type SiteLoad, untilAnswered } from './site-load.ts';
 import {
   hostOf,
   PROXY_PORT,
   routeOf,
   type Site,
+  type SiteOptions,
+  type SiteProxy,
   startServers,
   startSite,
   startSmallSites,
@@ -25,6 +29,18 @@ const MANY_ROUTES = 1_000;
 const SMALL_SITES = 50;
 /** Ranges of a proxy's new connections per request. weft ends a reused one after about 100. */
 const CONNECTIONS = { kept: [0, 0.2], reused: [0.005, 0.2], single: [1, 2] } as const;
+/** Subnets of the allow list, besides the client's address. */
+const SUBNETS = ['192.0.2.0/24', '198.51.100.0/24', '203.0.113.0/24', '2001:db8::/32'];
+const HEADERS = {
+  'strict-transport-security': 'max-age=31536000',
+  'x-content-type-options': 'nosniff',
+  'x-frame-options': 'DENY',
+};
+
+interface LoggedLoad extends SiteLoad {
+  /** Share of the responses with a line in the log. wrk does not count its last, so 100 is the cap. */
+  readonly loggedPercent: number;
+}
 
 /** Figures of a new proxy task with a given number of routes. */
 interface RoutedLoad extends SiteLoad {
@@ -45,6 +61,11 @@ const KEPT: Figures<SiteLoad> = {
 };
 const SINGLE: Figures<SiteLoad> = { 'requests-single': ['requests/s', 'requestsPerSecond'] };
 const SPREAD: Figures<SiteLoad> = { 'requests-spread': ['requests/s', 'requestsPerSecond'] };
+const WITH_OPTIONS: Figures<LoggedLoad> = {
+  'requests-options': ['requests/s', 'requestsPerSecond'],
+  'memory-options': ['MB', 'megabytes'],
+  'logged-options': ['%', 'loggedPercent'],
+};
 const ROUTED: Figures<RoutedLoad> = {
   [`requests-${MANY_ROUTES}`]: ['requests/s', 'requestsPerSecond'],
   [`request-cpu-${MANY_ROUTES}`]: ['µs', 'cpuUs'],
@@ -54,7 +75,7 @@ const ROUTED: Figures<RoutedLoad> = {
 };
 
 export function httpRows(): readonly string[] {
-  return Object.keys({ ...KEPT, ...SINGLE, ...SPREAD, ...ROUTED });
+  return Object.keys({ ...KEPT, ...SINGLE, ...SPREAD, ...ROUTED, ...WITH_OPTIONS });
 }
 
 export function httpPeers(): readonly string[] {
@@ -82,6 +103,7 @@ export async function* benchHttp(
       [{ ...KEPT, ...SINGLE }, besideTraefik],
       [SPREAD, withSpreadLoad],
       [ROUTED, withManyRoutes],
+      [WITH_OPTIONS, withOptions],
     ] as const) {
       if (!Object.keys(figures).some(isWanted)) continue;
       yield* (await measure(site, options, report)).filter(({ name }) => isWanted(name));
@@ -149,6 +171,60 @@ async function withSpreadLoad(
   await site.cluster.manager.weft('service', 'rm', PEER, ...Object.keys(backends));
   const [ours, theirs] = sides;
   return rowsOf(SPREAD, ours.loads, PEER, theirs.loads);
+}
+
+/** Measures new proxies with an allow list, response headers and the access log. */
+async function withOptions(
+  site: Site,
+  { runs, seconds }: BenchOptions,
+  report: Report,
+): Promise<Row[]> {
+  const options = { subnets: [...SUBNETS, `${site.client.address}/32`], headers: HEADERS };
+  const host = hostOf('site');
+  await stopWeftProxy(site);
+  const items = formatRouteOptions({ from: options.subnets, headers: options.headers });
+  await setRoutes(site, 'site', [routeOf('site'), ...items]);
+  const [weft, traefik] = [
+    await startWeftProxy(site, '--access-log'),
+    await startTraefik(site, { site: site.backends }, options),
+  ];
+  const sides = [
+    { name: 'options', use: 'reused', proxy: weft, loads: [] as LoggedLoad[] },
+    { name: PEER, use: 'kept', proxy: traefik, loads: [] as LoggedLoad[] },
+  ] as const;
+  for (const { proxy } of sides) {
+    await untilAnswered(site, proxy.port, host);
+    await checkOptions(site, proxy, host, options);
+  }
+  for (let round = 0; round < runs; round++) {
+    for (const { name, use, proxy, loads } of sides) {
+      const [load, lines] = await countLogged(site, proxy, host, () =>
+        loadSite(site, proxy, [host], seconds),
+      );
+      if (lines <= 0) throw new Error(`expected the load in the access log of ${name}`);
+      checkReuse(name, load, use);
+      report(name, load);
+      loads.push({ ...load, loggedPercent: Math.min(100, (100 * lines) / load.responses) });
+    }
+  }
+  const [ours, theirs] = sides;
+  return rowsOf(WITH_OPTIONS, ours.loads, PEER, theirs.loads);
+}
+
+/** Fails unless a proxy refuses the stranger, and sends the headers to the client. */
+async function checkOptions(
+  site: Site,
+  { port }: SiteProxy,
+  host: string,
+  { headers }: SiteOptions,
+) {
+  const url = `https://${host}:${port}/`;
+  const { status } = await askOnce(site, site.stranger, url);
+  if (status !== 403) throw new Error(`expected 403 for a stranger at ${url}, but got ${status}`);
+  const { responseHeaders } = await askOnce(site, site.client, url);
+  for (const [name, value] of Object.entries(headers)) {
+    if (responseHeaders[name] !== value) throw new Error(`expected ${name}: ${value} from ${url}`);
+  }
 }
 
 async function withManyRoutes(

@@ -1,6 +1,7 @@
 import { readFileSync } from 'node:fs';
 import { setTimeout as delay } from 'node:timers/promises';
-import { SiteClient } from '../../test/support/http/site-client.ts';
+import { SiteClient, type SiteReply } from '../../test/support/http/site-client.ts';
+import type { LabHost } from '../../test/support/lab/lab.ts';
 import { cpuMs, megabytes } from '../cluster/process-usage.ts';
 import { MANY_CLIENTS } from '../http.ts';
 import type { Site, SiteProxy } from './sites.ts';
@@ -16,6 +17,8 @@ const PROBE_TIMEOUT_MS = 60_000;
 type WrkReport = Readonly<Record<'requests' | 'failed' | 'durationUs' | 'p99Us', number>>;
 
 export interface SiteLoad {
+  /** Number of responses, with those of the warm-up. */
+  readonly responses: number;
   readonly requestsPerSecond: number;
   readonly p99Ms: number;
   /** CPU time of the proxy's process for one request. */
@@ -38,10 +41,11 @@ export async function loadSite(
   seconds: number,
 ): Promise<SiteLoad> {
   const target = [`https://${hosts[0]}:${port}/`, ...(hosts.length > 1 ? hosts : [])];
-  await runWrk(site, target, WARM_UP_SECONDS);
+  const warmUp = await runWrk(site, target, WARM_UP_SECONDS);
   const [beforeMs, opened] = [cpuMs(pid), openedConnections(pid)];
   const { requests, durationUs, p99Us } = await runWrk(site, target, seconds);
   return {
+    responses: warmUp.requests + requests,
     requestsPerSecond: (requests / durationUs) * 1e6,
     p99Ms: p99Us / 1e3,
     cpuUs: ((cpuMs(pid) - beforeMs) * 1e3) / requests,
@@ -72,6 +76,13 @@ function openedConnections(pid: number): number {
   const lines = readFileSync(`/proc/${pid}/net/snmp`, 'utf8').match(/^Tcp: .*/gm) ?? [];
   const [names = [], values = []] = lines.map((line) => line.split(' '));
   return Number(values[names.indexOf('ActiveOpens')]);
+}
+
+/** Sends one request from a host, on a new connection. */
+export async function askOnce(site: Site, from: LabHost, url: string): Promise<SiteReply> {
+  const ca = readFileSync(site.certificate, 'utf8');
+  const client = new SiteClient(from, site.cluster.manager.host.address, { ca });
+  return await client.get(url).finally(() => client.close());
 }
 
 /**

@@ -15,12 +15,28 @@ export const PROXY_PORT = 443;
 const DOMAIN = 'bench.test';
 const NETWORK = 'sites';
 const TRAEFIK_PORT = 8443;
+/** Flags that give Traefik's access log the fields of weft's. */
+const TRAEFIK_LOG = [
+  ...['--accesslog.format=json', '--accesslog.fields.defaultmode=drop'],
+  ...'ClientHost RequestMethod RequestHost RequestPath DownstreamStatus DownstreamContentSize Duration'
+    .split(' ')
+    .map((name) => `--accesslog.fields.names.${name}=keep`),
+  ...['Referer', 'User-Agent'].map((name) => `--accesslog.fields.headers.names.${name}=keep`),
+];
 const GLOBAL_PROCESS = ['--runtime', 'process', '--mode', 'global', '--detach'];
+
+/** Options of a route. A proxy with them also writes an access log to its standard output. */
+export interface SiteOptions {
+  readonly subnets: readonly string[];
+  readonly headers: Readonly<Record<string, string>>;
+}
 
 export interface Site {
   readonly cluster: Cluster;
   /** Host outside the cluster. It calls the manager's host. */
   readonly client: LabHost;
+  /** Host that {@link SiteOptions.subnets} do not have. */
+  readonly stranger: LabHost;
   /** Path of a wildcard certificate for {@link DOMAIN}, with its key. */
   readonly certificate: string;
   readonly backends: readonly PlacedTask[];
@@ -40,7 +56,7 @@ export interface SiteProxy {
 /** Starts a cluster of two nodes with the service `site`, and gives it a certificate. */
 export async function startSite(ground: Ground): Promise<Site> {
   const { lab } = ground;
-  const client = ground.addHost('client');
+  const [client, stranger] = [ground.addHost('client'), ground.addHost('stranger')];
   const cluster = await startPair(ground, 'weft', ({ address }) => address);
   await cluster.manager.weft('network', 'create', NETWORK);
   const backends = await startServers(cluster, 'site', ['--http', routeOf('site')]);
@@ -48,7 +64,7 @@ export async function startSite(ground: Ground): Promise<Site> {
   const certificate = makeCertificate(lab.folder);
   const label = ['--label', 'weft.certificate=true'];
   await cluster.manager.weft('secret', 'create', ...label, 'site', certificate);
-  return { cluster, client, certificate, backends };
+  return { cluster, client, stranger, certificate, backends };
 }
 
 export function hostOf(name: string): string {
@@ -98,8 +114,8 @@ function makeCertificate(folder: string): string {
   return both;
 }
 
-export async function startWeftProxy({ cluster }: Site): Promise<SiteProxy> {
-  await cluster.manager.weft('http', 'enable', '--runtime', 'process', '--no-acme');
+export async function startWeftProxy({ cluster }: Site, ...flags: string[]): Promise<SiteProxy> {
+  await cluster.manager.weft('http', 'enable', '--runtime', 'process', '--no-acme', ...flags);
   return await proxyOf(cluster, HTTP_PROXY_NAME, PROXY_PORT);
 }
 
@@ -107,13 +123,24 @@ export async function startWeftProxy({ cluster }: Site): Promise<SiteProxy> {
 export async function startTraefik(
   { cluster, certificate }: Site,
   backends: Backends,
+  options?: SiteOptions,
 ): Promise<SiteProxy> {
+  const middlewares = options && {
+    clients: { ipAllowList: { sourceRange: options.subnets } },
+    headers: { headers: { customResponseHeaders: options.headers } },
+  };
   const byName = (make: (name: string, tasks: readonly PlacedTask[]) => object) =>
     Object.fromEntries(Object.entries(backends).map(([name, tasks]) => [name, make(name, tasks)]));
   const serverOf = ({ address }: PlacedTask) => ({ url: `http://${address}:${SERVER_PORT}` });
   const settings = {
     http: {
-      routers: byName((service) => ({ rule: `Host(\`${hostOf(service)}\`)`, service, tls: {} })),
+      routers: byName((service) => ({
+        rule: `Host(\`${hostOf(service)}\`)`,
+        service,
+        tls: {},
+        middlewares: middlewares && Object.keys(middlewares),
+      })),
+      middlewares,
       services: byName((_, tasks) => ({ loadBalancer: { servers: tasks.map(serverOf) } })),
     },
     tls: { certificates: [{ certFile: certificate, keyFile: certificate }] },
@@ -123,7 +150,7 @@ export async function startTraefik(
   await cluster.manager.weft(
     ...['service', 'create', '--name', 'traefik', ...GLOBAL_PROCESS, '--network', NETWORK],
     ...['--publish', `${TRAEFIK_PORT}:${TRAEFIK_PORT}`, '--prefer', 'same-node'],
-    ...[`${installTraefik()}/bin/traefik`, ...TRAEFIK_OFFLINE],
+    ...[`${installTraefik()}/bin/traefik`, ...TRAEFIK_OFFLINE, ...(options ? TRAEFIK_LOG : [])],
     ...[`--entryPoints.https.address=:${TRAEFIK_PORT}`, `--providers.file.filename=${file}`],
   );
   return await proxyOf(cluster, 'traefik', TRAEFIK_PORT);
