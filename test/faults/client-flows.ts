@@ -1,6 +1,7 @@
 // Sends the numbered messages of a client, and records their fate.
 import type { createSocket, Socket as UdpSocket } from 'node:dgram';
 import type { Socket, TcpNetConnectOpts } from 'node:net';
+import { USER, type Visitor } from './gates.ts';
 import { type Exchange, nowMs, type Outcome, type Route, type Style } from './history.ts';
 import type { Journal } from './journal.ts';
 
@@ -23,6 +24,8 @@ const PAGE_OUTCOMES: Readonly<Record<string, Outcome>> = {
   503: 'refused',
   504: 'broken',
 };
+/** Statuses with which the HTTP proxy refuses the visitor of a protected route. */
+const DENIALS = ['400', '401', '403'];
 
 /** Network stack of a client's host or task. */
 export interface ClientSockets {
@@ -59,6 +62,7 @@ export class Connection {
   readonly #recorder: Recorder;
   readonly #style: Style;
   readonly #source: Source;
+  readonly #visitor: Visitor | undefined;
   readonly #openedMs: number = nowMs();
   #socket: Socket | undefined;
   #address: string | undefined;
@@ -72,11 +76,12 @@ export class Connection {
   #asked: Promise<void> = Promise.resolve();
   isOpen = true;
 
-  constructor(recorder: Recorder, route: Route, style: Style, source: Source) {
+  constructor(recorder: Recorder, route: Route, style: Style, source: Source, visitor?: Visitor) {
     this.#recorder = recorder;
     this.route = route;
     this.#style = style;
     this.#source = source;
+    this.#visitor = visitor;
   }
 
   get address(): string | undefined {
@@ -119,6 +124,7 @@ export class Connection {
       client: this.#recorder.client,
       style: this.#style,
       route: this.route,
+      visitor: this.#visitor,
       source: this.#localAddress,
       sourcePort: this.#source.port,
       address: this.#address,
@@ -151,13 +157,20 @@ export class Connection {
   }
 
   #send(): void {
-    const { hostName } = this.route;
     const fields = [this.#number, this.#recorder.client, nowMs()];
     this.#socket?.write(
-      hostName === undefined
-        ? `${fields.join(' ')}\n`
-        : `GET /${fields.join('/')} HTTP/1.1\r\nHost: ${hostName}\r\n\r\n`,
+      this.route.hostName === undefined ? `${fields.join(' ')}\n` : this.#request(fields.join('/')),
     );
+  }
+
+  #request(message: string): string {
+    const { hostName, node: entry } = this.route;
+    const visitor = this.#visitor;
+    const lines = [`GET ${visitor?.path ?? ''}/${message} HTTP/1.1`, `Host: ${hostName}`];
+    if (visitor) lines.push(`visit: ${message} ${JSON.stringify({ visitor, entry }).slice(1, -1)}`);
+    if (visitor?.password)
+      lines.push(`Authorization: Basic ${btoa(`${USER}:${visitor.password}`)}`);
+    return `${lines.join('\r\n')}\r\n\r\n`;
   }
 
   #receive(chunk: string): void {
@@ -174,7 +187,9 @@ export class Connection {
     const [start = '', ...headers] = head.split('\r\n');
     const [, status = ''] = start.split(' ');
     if (!headers.includes(`service: ${this.route.service}`)) {
-      this.end(PAGE_OUTCOMES[status] ?? 'misdirected', `${status}: ${body.trim()}`);
+      const isDenied = this.#visitor !== undefined && DENIALS.includes(status);
+      const outcome = isDenied ? 'denied' : (PAGE_OUTCOMES[status] ?? 'misdirected');
+      this.end(outcome, `${status}: ${body.trim()}`);
       return;
     }
     this.#takeAnswer(body);

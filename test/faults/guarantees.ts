@@ -11,6 +11,7 @@ export const GUARANTEES = {
   8: 'A task finds every acknowledged write on its volume, and no predecessor still writes',
   9: 'No plaintext travels between sites',
   10: 'A removed node neither serves the cluster nor reaches its tasks',
+  11: 'A protected route admits exactly the visitors that its options name',
   run: 'The run is complete, has enough traffic of each kind, and no agent crashes',
   overloaded: 'The machine keeps up with the run',
 } as const;

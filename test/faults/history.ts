@@ -1,5 +1,6 @@
 // Defines the events of a fault run. All processes of a run append them to one file, as JSON lines.
 // The tasks report on themselves, so the history does not depend on what weft believes.
+import type { Gate, Visitor } from './gates.ts';
 import type { Fault, Operation, Plan } from './plan.ts';
 
 /** Returns the time of the machine's monotonic clock, which all processes of a run share. */
@@ -19,6 +20,8 @@ export interface Route {
   readonly node?: string;
   /** Host name of HTTP requests. The port is then the proxy's, and each message is a request. */
   readonly hostName?: string;
+  /** Present if the requests go to the service's gate. */
+  readonly gate?: Gate;
 }
 
 /**
@@ -29,7 +32,8 @@ export type Style = 'request' | 'long' | 'idle' | 'datagram';
 
 /**
  * Result of a message. A `late` answer ends nothing. `unresolved` is a failed lookup, and
- * `misdirected` is an answer from an address or a service that the client has not asked.
+ * `misdirected` is an answer from an address or a service that the client has not asked. `denied` is
+ * the proxy's refusal of a gate's visitor.
  */
 export type Outcome =
   | 'answered'
@@ -39,13 +43,15 @@ export type Outcome =
   | 'unreachable'
   | 'unresolved'
   | 'broken'
+  | 'denied'
   | 'misdirected';
 
 /** Names a kind of traffic. */
 export function trafficName(
   style: string,
-  route: Pick<Route, 'service' | 'entrance' | 'hostName'>,
+  route: Pick<Route, 'service' | 'entrance' | 'hostName' | 'gate'>,
 ): string {
+  if (route.gate !== undefined) return `${style} to the gate of ${route.service}`;
   return `${style} to ${route.service} by ${route.entrance}${route.hostName ? ' and name' : ''}`;
 }
 
@@ -57,6 +63,7 @@ export interface Exchange {
   readonly client: string;
   readonly style: Style;
   readonly route: Route;
+  readonly visitor?: Visitor | undefined;
   readonly source?: string | undefined;
   readonly sourcePort: number;
   /** Address that the route's host stood for. */
@@ -159,6 +166,14 @@ export type Event =
           readonly kind: 'arrival';
           readonly task: string;
           readonly client: string;
+          readonly sentMs: number;
+        }
+      // A request to a gate has reached a task. `entry` is the node whose address the client has used.
+      | {
+          readonly kind: 'visit';
+          readonly task: string;
+          readonly visitor: Visitor;
+          readonly entry?: string | undefined;
           readonly sentMs: number;
         }
       | {

@@ -1,4 +1,5 @@
 import { test } from 'tap';
+import type { Protection, Visitor } from './gates.ts';
 import type { Count, Event, Exchange, Route } from './history.ts';
 import { judge } from './judge.ts';
 import {
@@ -915,6 +916,83 @@ test('a run with routes must have requests by name', async (t) => {
       'long to web by floating and name',
     ],
   );
+});
+
+const STRANGER: Visitor = { isListed: false, path: '/admin' };
+const MEMBER: Visitor = { isListed: true, password: 'first', path: '/admin' };
+const LOCKED: Protection = { hasList: true, password: 'first' };
+
+function protect(protection: Protection, from: number, to: number, more = {}): Event {
+  return operation({ kind: 'protect', owner: 'web', protection }, from, to, more);
+}
+
+function entered(visitor: Visitor, sent: number, at = sent, more = {}): Event {
+  const times = { sentMs: sent * 1_000, atMs: at * 1_000 };
+  return { kind: 'visit', task: 'web2', entry: 'host4', visitor, ...times, ...more };
+}
+
+function atGate(outcome: Exchange['outcome'], visitor: Visitor, asked: number, at = asked): Event {
+  const route = { ...BY_NAME.route, gate: 'prefix' };
+  return request(outcome, asked, at, { ...BY_NAME, route, visitor });
+}
+
+test('11: no request passes a protection that is in force', async (t) => {
+  const locked = protect(LOCKED, 10, 12);
+  t.same(brokenBy(locked, entered(MEMBER, 20)), []);
+  const changes = [{ isListed: false }, { password: undefined }, { password: 'second' }] as const;
+  for (const change of [...changes, { path: '/%61dmin' }])
+    t.same(brokenBy(locked, entered({ ...MEMBER, ...change }, 20)), [11], JSON.stringify(change));
+  t.same(brokenBy(locked, entered(STRANGER, 11, 20)), [], 'it left before the command returned');
+  t.same(brokenBy(locked, entered(STRANGER, 20, 20, { task: 'sticky2' })), [], 'another service');
+  const opened = protect({}, 30, 32);
+  t.same(brokenBy(locked, opened, entered(STRANGER, 29, 31)), [], 'it arrived after the removal');
+  t.same(brokenBy(locked, opened, entered(STRANGER, 29)), [11]);
+});
+
+test('11: no fault excuses a leak', async (t) => {
+  const events = [protect(LOCKED, 10, 12), entered(STRANGER, 25)];
+  for (const kind of ['sigkill', 'lost-leader', 'partition', 'power-cut'] as const)
+    t.same(brokenBy(events, fault(kind, 'host4', 20, 30)), [11], kind);
+  t.same(brokenBy(events, operation({ ...UPDATE, service: 'weft-http' }, 20, 30)), [11]);
+});
+
+test('11: a change admits only the visitors of the old and the new protection', async (t) => {
+  const events = [protect(LOCKED, 10, 12), protect({ password: 'second' }, 20, 30)];
+  t.same(
+    brokenBy(events, entered(MEMBER, 25), entered({ ...STRANGER, password: 'second' }, 25)),
+    [],
+  );
+  t.same(brokenBy(events, entered(STRANGER, 25)), [11]);
+  t.same(brokenBy(events, entered(MEMBER, 31)), [11], 'the old password');
+});
+
+test('11: only a node that the warning names may be late, by 5 s after its return', async (t) => {
+  const warned = protect(LOCKED, 10, 30, { succeededMs: 12_000, unconfirmed: ['host4'] });
+  t.same(brokenBy(warned, entered(STRANGER, 34)), []);
+  t.same(
+    brokenBy(warned, entered(STRANGER, 34, 34, { entry: undefined })),
+    [],
+    'it may be the holder',
+  );
+  t.same(brokenBy(warned, entered(STRANGER, 36)), [11]);
+  t.same(brokenBy(warned, entered(STRANGER, 13, 13, { entry: 'host3' })), [11]);
+});
+
+test('11: an authorized request is never denied, and fails only as on an open route', async (t) => {
+  const locked = protect(LOCKED, 10, 12);
+  const crash = fault('sigkill', 'host4', 18, 22);
+  t.same(brokenBy(locked, atGate('denied', STRANGER, 11), atGate('denied', STRANGER, 20)), []);
+  t.same(brokenBy(locked, atGate('denied', STRANGER, 5)), [11], 'the route is still open');
+  t.same(brokenBy(locked, crash, atGate('denied', MEMBER, 20)), [11]);
+  t.same(brokenBy(locked, atGate('refused', MEMBER, 11)), [2]);
+  t.same(brokenBy(locked, atGate('denied', STRANGER, 20, 30)), [2], 'a denial must not hang');
+});
+
+test('a run with a protected route must have admitted and denied a visitor', async (t) => {
+  const isFlawed = (...events: Event[]) =>
+    judge(historyOf([protect(LOCKED, 10, 12), events])).some(({ text }) => /visitor/.test(text));
+  const [admitted, denied] = [entered(MEMBER, 20), atGate('denied', STRANGER, 20)];
+  t.same([isFlawed(admitted), isFlawed(denied), isFlawed(admitted, denied)], [true, true, false]);
 });
 
 test('9: a working capture between the sites has no plaintext', async (t) => {

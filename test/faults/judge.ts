@@ -1,6 +1,7 @@
-// Judges the history of a fault run by the ten guarantees.
+// Judges the history of a fault run by the guarantees.
 import { ANSWER_MS } from './bounds.ts';
 import { holdersOf } from './exchange-path.ts';
+import { leaks, lockouts, untestedGates } from './gate-judge.ts';
 import type { Violation } from './guarantees.ts';
 import { type Count, type Event, eventsOf, type Route, trafficName } from './history.ts';
 import {
@@ -31,6 +32,8 @@ export function judge(history: readonly Event[]): Violation[] {
   const checks = [
     failedTraffic,
     forbiddenArrivals,
+    leaks,
+    lockouts,
     movedClients,
     stoppedTasks,
     wrongCounts,
@@ -40,6 +43,7 @@ export function judge(history: readonly Event[]): Violation[] {
     removedServers,
     plaintext,
     flawsOfRun,
+    untestedGates,
     thinTraffic,
     overload,
   ];
@@ -209,7 +213,7 @@ function trafficSpan({ history }: Timeline): Span {
 function thinTraffic(timeline: Timeline): Violation[] {
   const { fromMs, toMs } = trafficSpan(timeline);
   const requests = eventsOf(timeline.history, 'exchange').filter(
-    ({ style, outcome }) => style === 'request' && outcome === 'answered',
+    ({ style, outcome, route }) => style === 'request' && outcome === 'answered' && !route.gate,
   );
   const demand = (name: string, count: number, rate: number): Violation[] => {
     const min = Math.floor((rate * (toMs - fromMs)) / 1_000);

@@ -2,6 +2,7 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import type { Service } from '../../src/protocol/docker/docker-api.ts';
 import type { ServiceSpec } from '../../src/protocol/docker/service-spec.ts';
+import { HTTP_PROXY_NAME } from '../../src/protocol/options/http-routes.ts';
 import { RELEASE_STOP_MS } from '../releases/release.ts';
 import type { Bed, BedNode } from './bed.ts';
 import { nowMs } from './history.ts';
@@ -63,6 +64,11 @@ export async function operate(
     case 'route':
       await lendPrefix(bed, operation.owner);
       return [];
+    case 'enable':
+      await bed.manager.agent.weft('http', 'enable');
+      return [];
+    case 'protect':
+      return await protect(bed, workload, operation);
     case 'encryption':
       await bed.until(`the encryption is ${operation.mode}`, async () => {
         await bed.manager.agent.weft('update', '--encryption', operation.mode);
@@ -118,14 +124,14 @@ async function runCanary(bed: Bed, workload: Workload, name: string, isPromoted:
 
 /** Routes a prefix of the host name of {@link BARE} to another service, until all nodes follow. */
 async function lendPrefix(bed: Bed, owner: string): Promise<void> {
-  const hostOf = (name: string) => bed.plan.services.find((one) => one.name === name)!.hostName;
+  const { hostName } = bed.plan.services.find(({ name }) => name === BARE)!;
+  const own = (await bed.call<Service>('GET', `/services/${owner}`)).Spec.Labels!['weft.http']!;
   // The clients' paths begin with the number of a message, which is never 0.
-  const prefix = `${hostOf(BARE)}/0`;
+  const prefix = `${hostName}/0`;
   const serviceAt = (address: string) =>
     bed.programs.serviceAt(address, `http://${prefix}/operator/0`);
   for (const expected of [owner, BARE]) {
-    const names = [hostOf(owner), ...(expected === owner ? [prefix] : [])];
-    const routes = names.map((name) => `${name}:${SERVER_PORT}`).join();
+    const routes = expected === owner ? `${own},${prefix}:${SERVER_PORT}` : own;
     await editService(bed, owner, (spec) => ({
       ...spec,
       Labels: { ...spec.Labels, 'weft.http': routes },
@@ -137,20 +143,48 @@ async function lendPrefix(bed: Bed, owner: string): Promise<void> {
   }
 }
 
-/** Uses the command line, because its success is the promise that the change is in force. */
+/** Repeats the command until it succeeds, as an operator does after a fault has interrupted it. */
+async function protect(
+  bed: Bed,
+  workload: Workload,
+  { owner, protection, updatesProxy }: Extract<Operation, { readonly kind: 'protect' }>,
+): Promise<readonly string[]> {
+  const route = workload.gateRoute(
+    bed.plan.services.find(({ name }) => name === owner)!,
+    protection,
+  );
+  if (updatesProxy)
+    await editService(bed, HTTP_PROXY_NAME, (spec) => withNewTasks(spec, undefined));
+  let unconfirmed: readonly string[] = [];
+  await bed.until(`${route} is in force`, async () => {
+    unconfirmed = await updateService(bed, owner, ['--http-add', route]);
+    return [];
+  });
+  return unconfirmed;
+}
+
+/**
+ * Uses the command line, because its success is the promise that the change is in force.
+ *
+ * @returns the nodes that the command's warnings name
+ */
+async function updateService({ manager, nodes }: Bed, service: string, flags: readonly string[]) {
+  const { stderr } = await manager.agent.weft('service', 'update', '--quiet', ...flags, service);
+  return nodes.map(({ name }) => name).filter((name) => stderr.includes(name));
+}
+
 async function changeBarrier(
-  { manager, nodes, plan }: Bed,
+  bed: Bed,
   { kind, barrier }: Extract<Operation, { readonly barrier: unknown }>,
 ): Promise<readonly string[] | undefined> {
-  const { publishedPort } = plan.services.find(({ name }) => name === GUARDED)!;
+  const { publishedPort } = bed.plan.services.find(({ name }) => name === GUARDED)!;
   const restriction = ['tcp', 'udp'].map((name) => `${publishedPort}/${name},from=${NOBODY}`);
   const flags =
     barrier === 'rule'
       ? ['--deny-from', kind === 'forbid' ? CLIENTS : '']
       : ['--label-add', `weft.publish=${kind === 'forbid' ? restriction.join(' ') : ''}`];
   try {
-    const { stderr } = await manager.agent.weft('service', 'update', '--quiet', ...flags, GUARDED);
-    return nodes.map(({ name }) => name).filter((name) => stderr.includes(name));
+    return await updateService(bed, GUARDED, flags);
   } catch (error) {
     if (kind === 'permit') throw error;
     return undefined;

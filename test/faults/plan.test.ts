@@ -1,8 +1,10 @@
 import { test } from 'tap';
+import { isOpen } from './gates.ts';
 import {
   DISASTER_KINDS,
   drawPlan,
   FAULT_KINDS,
+  isOfGate,
   ROUTER_FAULT_KINDS,
   STATEFUL,
   type Step,
@@ -40,7 +42,9 @@ test('the default seeds draw every kind of cluster and service', async (t) => {
 
 test('the default seeds draw every operation and fault', async (t) => {
   const operations =
-    'backup canary drain forbid permit reboot restart route scale update upgrade'.split(' ');
+    'backup canary drain enable forbid permit protect reboot restart route scale update upgrade'.split(
+      ' ',
+    );
   t.same(distinct(STEPS.map(({ operation }) => operation?.kind)), operations);
   t.same(distinct(kindsOf(STEPS)), [...FAULT_KINDS, ...DISASTER_KINDS].sort());
   t.ok(
@@ -94,6 +98,52 @@ test('the default seeds draw routes on every kind of network', async (t) => {
   ]);
   const updated = STEPS.map(({ operation }) => operation?.kind === 'update' && operation.service);
   t.ok(updated.includes('weft-http') && updated.includes('bare'));
+});
+
+test('each plan protects a host and a prefix, an upgraded one after `http enable`', async (t) => {
+  for (const { seed, services, steps, startsOld, nodes } of PLANS) {
+    const gated = services.filter(({ gate }) => gate !== undefined);
+    const start = [
+      ...(startsOld ? [...nodes.map(() => 'upgrade'), 'enable'] : []),
+      ...gated.map(({ name }) => name),
+    ];
+    const first = steps
+      .slice(0, start.length)
+      .map(({ operation: one }) =>
+        one?.kind === 'protect' && !isOpen(one.protection) ? one.owner : one?.kind,
+      );
+    t.same(
+      [distinct(gated.map(({ gate }) => gate)), first],
+      [['host', 'prefix'], start],
+      `${seed}`,
+    );
+  }
+});
+
+test('the default seeds add, change and remove protections during faults and proxy updates', async (t) => {
+  const changes = PLANS.flatMap(({ steps }) => {
+    const all = steps.flatMap(({ operation, faults }) =>
+      operation?.kind === 'protect' ? { ...operation, faults } : [],
+    );
+    return all.flatMap(({ owner, protection: next, faults, updatesProxy }, at) => {
+      const last = all.slice(0, at).findLast((one) => one.owner === owner)?.protection;
+      if (last === undefined) return [];
+      const isRotated = last.password && next.password && last.password !== next.password;
+      const kind = isOpen(last) ? 'add' : isOpen(next) ? 'remove' : isRotated ? 'rotate' : 'change';
+      return `${kind} ${updatesProxy ? 'proxy' : faults && 'fault'}`;
+    });
+  });
+  for (const kind of ['add', 'change', 'remove', 'rotate'])
+    t.ok(changes.includes(`${kind} fault`) && changes.includes(`${kind} proxy`), kind);
+  const faults = 'lost-leader partition power-cut sigkill sigstop sigterm'.split(' ');
+  t.same(distinct(kindsOf(STEPS.filter(isOfGate))), faults);
+});
+
+test('no protection changes between a backup and its restore, which would undo it', async (t) => {
+  const kinds = STEPS.flatMap((step) => [step.operation?.kind, ...kindsOf([step])]);
+  const order = kinds.filter((kind) => /backup|protect|restore/.test(kind ?? '')).join(' ');
+  t.match(order, 'backup restore');
+  t.notMatch(order, 'backup protect');
 });
 
 test('ten seeds across sites draw both modes, and the steps of sites', async (t) => {

@@ -1,6 +1,7 @@
 // Draws the cluster, the services and the steps of a fault run from a seed.
 import { HTTP_PROXY_NAME } from '../../src/protocol/options/http-routes.ts';
 import { seededRandom } from '../support/manager/manager-lab.ts';
+import { GATES, type Gate, isOpen, PROTECTIONS, type Protection } from './gates.ts';
 
 /** Name of the host that is no node, and whose client uses published ports and floating addresses. */
 export const OUTSIDE = 'outside';
@@ -45,6 +46,8 @@ export interface ServicePlan {
   readonly publishedPort: number | undefined;
   /** Host name of the service's HTTP route. */
   readonly hostName?: string;
+  /** Kind of a second route, which is open until a step protects it. */
+  readonly gate?: Gate;
   readonly backlog: number;
   /** Time between the start of a task and its `listen`. */
   readonly listenDelayMs: number;
@@ -68,6 +71,15 @@ export type Operation =
   | { readonly kind: 'backup' }
   // The service `owner` gets a prefix of the host name of {@link BARE}, and loses it again.
   | { readonly kind: 'route'; readonly owner: string }
+  // `weft http enable` gives the proxy of an upgraded cluster the current configuration.
+  | { readonly kind: 'enable' }
+  | {
+      readonly kind: 'protect';
+      readonly owner: string;
+      readonly protection: Protection;
+      /** Present if an update of the proxy begins just before the command. */
+      readonly updatesProxy?: true;
+    }
   | { readonly kind: 'encryption'; readonly mode: Encryption }
   | { readonly kind: 'forbid' | 'permit'; readonly barrier: Barrier };
 
@@ -139,6 +151,8 @@ export interface Plan {
 const FAULTLESS_SHARE = 0.1;
 /** Share of the steps that follow a change of the HTTP proxy, of a route or of {@link BARE}. */
 const HTTP_STEP_SHARE = 0.25;
+/** Share of the steps that follow a change of a protection. */
+const GATE_STEP_SHARE = 0.4;
 /** Number of other steps from one disaster to the next. */
 const STEPS_PER_DISASTER = 2;
 /** Usual duration of each operation, until the cluster has settled. */
@@ -152,6 +166,8 @@ const OPERATION_MS: Readonly<Record<Operation['kind'], number>> = {
   restart: 3_000,
   upgrade: 3_000,
   route: 2_000,
+  enable: 14_000,
+  protect: 2_000,
   encryption: 5_000,
   forbid: 2_000,
   permit: 2_000,
@@ -192,7 +208,10 @@ class Dice {
   }
 }
 
-/** Draws a plan whose steps usually take `seconds`. A longer plan begins like a shorter one. */
+/**
+ * Draws a plan whose steps usually take `seconds`, plus those of the gates. A longer plan begins like
+ * a shorter one.
+ */
 export function drawPlan(
   seed: number,
   seconds: number,
@@ -217,18 +236,24 @@ export function drawPlan(
   }));
   const unrouted = drawServices(dice, networks, engines > 0);
   const httpDice = new Dice(~seed);
-  const services = withRoutes(httpDice, unrouted);
+  const gateDice = new Dice(~seed << 8);
+  const services = withGates(gateDice, withRoutes(httpDice, unrouted));
   const steps: Step[] = startsOld
     ? nodes.map(({ name }) => ({ operation: { kind: 'upgrade', node: name }, calmMs: 2_000 }))
     : [];
   const hasFaults = !dice.chance(FAULTLESS_SHARE);
   const disasters = drawDisasters(new Dice(-seed << 8), nodes);
-  const isFull = () => steps.reduce((sum, one) => sum + usualMs(one), 0) >= seconds * 1_000;
+  const gateSteps = drawGateSteps(gateDice, nodes, services, hasFaults);
+  if (startsOld) steps.push({ operation: { kind: 'enable' }, calmMs: 0 });
+  steps.push(...gateSteps.next().value);
+  const isFull = () =>
+    steps.reduce((sum, one) => sum + (isOfGate(one) ? 0 : usualMs(one)), 0) >= seconds * 1_000;
   let turn = 0;
   for (const step of drawSteps(dice, nodes, unrouted, encryption, hasFaults)) {
     if (hasFaults && !isFull() && turn++ % STEPS_PER_DISASTER === 0)
       steps.push(...disasters.next().value);
     if (isFull()) break;
+    if (gateDice.chance(GATE_STEP_SHARE)) steps.push(...gateSteps.next().value);
     if (httpDice.chance(HTTP_STEP_SHARE)) steps.push(drawHttpStep(httpDice, services));
     steps.push(step);
     if (engines > 0 && step.operation?.kind === 'update') steps.push(STATEFUL_UPDATE);
@@ -252,6 +277,10 @@ export function hasVolume({ nodes }: Plan): boolean {
 
 export function drains(operation: Operation, node: string): boolean {
   return (operation.kind === 'drain' || operation.kind === 'reboot') && operation.node === node;
+}
+
+export function isOfGate({ operation }: Step): boolean {
+  return operation?.kind === 'protect' || operation?.kind === 'enable';
 }
 
 export function usualMs({ operation, faults = [], calmMs }: Step): number {
@@ -306,6 +335,44 @@ function withRoutes(dice: Dice, services: readonly ServicePlan[]): ServicePlan[]
   return [...services, bare].map((service) =>
     routed.includes(service) ? { ...service, hostName: `${service.name}.test` } : service,
   );
+}
+
+/** Gives one routed service each kind of gate. */
+function withGates(dice: Dice, services: readonly ServicePlan[]): ServicePlan[] {
+  const routed = dice.shuffle(services.filter(({ hostName }) => hostName !== undefined));
+  return services.map((service) => {
+    const gate = GATES[routed.indexOf(service)];
+    return gate === undefined ? service : { ...service, gate };
+  });
+}
+
+/** Protects all gates, and then changes one at a time: during a fault, or an update of the proxy. */
+function* drawGateSteps(
+  dice: Dice,
+  nodes: readonly NodePlan[],
+  services: readonly ServicePlan[],
+  hasFaults: boolean,
+): Generator<Step[], never> {
+  const owners = services.filter(({ gate }) => gate !== undefined).map(({ name }) => name);
+  const current = new Map(owners.map((owner) => [owner, PROTECTIONS.find(isOpen)!]));
+  const change = (owner: string) => {
+    const protection = dice.pick(PROTECTIONS.filter((one) => one !== current.get(owner)));
+    current.set(owner, protection);
+    return { kind: 'protect', owner, protection } as const;
+  };
+  const calmMs = 2_000;
+  yield owners.map((owner) => ({ operation: change(owner), calmMs }));
+  for (;;) {
+    const operation = change(owners.find((one) => isOpen(current.get(one)!)) ?? dice.pick(owners));
+    if (hasFaults && dice.chance(3 / 4)) {
+      // The first node takes the command, and so fails only as the leader.
+      const node = dice.pick(nodes.slice(1)).name;
+      const faults = [drawFault(dice, dice.pick(['lost-leader', ...COMBINED_KINDS]), node)];
+      yield [{ operation, faults, isFaultFirst: dice.chance(3 / 4), calmMs }];
+    } else {
+      yield [{ operation: { ...operation, updatesProxy: true }, calmMs }];
+    }
+  }
 }
 
 function drawHttpStep(dice: Dice, services: readonly ServicePlan[]): Step {

@@ -21,7 +21,10 @@ export function summarize(history: readonly Event[], violations: readonly Violat
   const { longestMs, share } = measureStalls(timeline);
   const broken = [...new Set(violations.map(({ guarantee }) => guarantee))].sort();
   const exchanges = eventsOf(history, 'exchange').filter(({ style }) => style !== 'datagram');
-  const failures = exchanges.filter(({ outcome }) => outcome !== 'answered' && outcome !== 'late');
+  const failures = exchanges.filter(
+    ({ outcome }) => !['answered', 'late', 'denied'].includes(outcome),
+  );
+  const denials = exchanges.filter(({ outcome }) => outcome === 'denied');
   const facts = [
     `${plan.nodes.length} nodes`,
     plan.nodes[1]?.isManager ? '3 managers' : '1 manager',
@@ -31,6 +34,9 @@ export function summarize(history: readonly Event[], violations: readonly Violat
     `${operations.length} operations`,
     `${eventsOf(history, 'fault').length} faults`,
     `${exchanges.length} connections (${failures.length} refused or ended)`,
+    ...(denials.length > 0
+      ? [`${eventsOf(history, 'visit').length} visits admitted and ${denials.length} denied`]
+      : []),
     `stalls of up to ${longestMs} ms in ${Math.round(100 * share)}% of the time`,
     `${Math.round((history.at(-1)!.atMs - history[0]!.atMs) / 1_000)} s`,
   ];

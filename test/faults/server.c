@@ -5,6 +5,7 @@
 //
 // Answers each message `NUMBER CLIENT SENT_MS` on TCP or UDP port 7 with `TASK` and the message.
 // Answers `GET /NUMBER/CLIENT/SENT_MS` with the same text as a body, and names its service.
+// Reports a request with the header `visit: NUMBER/CLIENT/SENT_MS FIELDS`, and answers it on any path.
 // Appends the events of history.ts to JOURNAL. Exits at SIGTERM without any grace of its own, so
 // that only weft's drain protects the requests. The environment has TASK, SLOT, SERVICE and NODE.
 // VOLUME_FILE, if set, names a file on a volume, which the task locks and keeps appending marks to.
@@ -141,7 +142,8 @@ static void write_mark(int volume, int timer)
 // Answers one message, which always fits into one segment. Returns 0 at the end of a connection.
 static int echo(int fd)
 {
-	char message[TEXT_BYTES], answer[2 * TEXT_BYTES], client[64];
+	char message[TEXT_BYTES], answer[2 * TEXT_BYTES], client[64], fields[256];
+	const char *visit;
 	struct sockaddr_in6 peer;
 	socklen_t peer_bytes = sizeof(peer);
 	long long sent_ms;
@@ -153,7 +155,13 @@ static int echo(int fd)
 	message[bytes] = 0;
 	if (records_arrivals && sscanf(message, "%*d %63s %lld", client, &sent_ms) == 2)
 		record("arrival", ",\"client\":\"%s\",\"sentMs\":%lld", client, sent_ms);
-	if (sscanf(message, "GET /%d/%63[^/]/%lld", &number, client, &sent_ms) == 3) {
+	visit = strstr(message, "\r\nvisit: ");
+	if (visit) {
+		if (sscanf(visit, " visit: %d/%63[^/]/%lld %255[^\r]", &number, client, &sent_ms, fields) != 4)
+			errx(1, "expected visit: NUMBER/CLIENT/SENT_MS FIELDS in %s", message);
+		record("visit", ",\"sentMs\":%lld,%s", sent_ms, fields);
+	}
+	if (visit || sscanf(message, "GET /%d/%63[^/]/%lld", &number, client, &sent_ms) == 3) {
 		int body_bytes = snprintf(message, sizeof(message), "%s %d %s %lld\n", task, number, client, sent_ms);
 
 		bytes = snprintf(answer, sizeof(answer), "HTTP/1.1 200 OK\r\nservice: %s\r\ncontent-length: %d\r\n\r\n%s",

@@ -53,7 +53,8 @@ function isAllowed(timeline: Timeline, exchange: Exchange, path: Path): boolean 
   const orphanedMs = firstOrphanedMs(timeline, exchange, path);
   const silencedMs = Math.min(orphanedMs, displacedMs(timeline, exchange));
   if (hasHung(timeline, exchange, path, silencedMs)) return false;
-  if (outcome === 'late' || orphanedMs <= atMs) return true;
+  // gate-judge.ts decides whether a denial was right.
+  if (outcome === 'late' || outcome === 'denied' || orphanedMs <= atMs) return true;
   if (outcome === 'unanswered')
     return (
       silencedMs <= atMs || hasSpentSyns(exchange, path) || hasSpentSearch(timeline, exchange, path)

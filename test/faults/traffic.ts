@@ -1,6 +1,7 @@
 // Generates the traffic of one client of a fault run.
 import { setTimeout as delay } from 'node:timers/promises';
 import { Connection, DatagramPort, type Recorder, type Source } from './client-flows.ts';
+import { anyVisitor } from './gates.ts';
 import type { Phase, Route, Style } from './history.ts';
 import { OUTSIDE } from './plan.ts';
 
@@ -13,7 +14,7 @@ export interface Orders {
   readonly routes: Readonly<Record<'task' | 'outside', readonly Route[]>>;
   /** Services that get no datagrams. */
   readonly tcpOnly: readonly string[];
-  /** Addresses of the outside host. Each is another client for the method `client`. */
+  /** Addresses of the outside host. Each is another client for the method `client`. Gates list the first. */
   readonly sources: Readonly<Record<4 | 6, readonly string[]>>;
 }
 
@@ -105,8 +106,12 @@ export class Traffic {
     shuffled.sort((a, b) => a.rank - b.rank);
     const groups = Map.groupBy(shuffled, ({ route }) => portGroup(route));
     return [...groups.values()].flatMap((group) => {
-      const source = this.#nextSource(group[0]!.route, turn);
-      return group.map(({ route }) => new Connection(this.#recorder, route, style, source));
+      const first = group[0]!.route;
+      const visitor = first.gate && anyVisitor(first.gate);
+      const source = this.#nextSource(first, visitor ? Number(!visitor.isListed) : turn);
+      return group.map(
+        ({ route }) => new Connection(this.#recorder, route, style, source, visitor),
+      );
     });
   }
 
@@ -190,7 +195,9 @@ export class Traffic {
 /**
  * Returns a name that the routes with a common source port share. A floating address has a port of
  * its own, because a connection with a translated port does not survive a move of the address.
+ * So has a gate, whose connections go to the same address and port as those of the open route.
  */
-function portGroup({ service, entrance, host }: Route): string {
+function portGroup({ service, entrance, host, gate }: Route): string {
+  if (gate !== undefined) return `${service} ${host} ${gate}`;
   return entrance !== 'floating' ? service : `${service} ${host}`;
 }

@@ -5,6 +5,7 @@ import { BUSYBOX_IMAGE } from '../support/docker/docker-images.ts';
 import { statusOf, vipOf } from '../support/lab/services.ts';
 import type { Bed } from './bed.ts';
 import { PLANNED_PROXY_DELAY_MS } from './bounds.ts';
+import { PASSWORDS, type Protection, placeOf, USER } from './gates.ts';
 import { eventsOf, type Phase, type Route } from './history.ts';
 import {
   CLIENTS,
@@ -69,6 +70,8 @@ export class Workload {
     for (const Address of Object.values(programs.floating))
       await create('/weft/addresses', { Address });
     if (this.#hasProxy) await create('/weft/http/enable', { Runtime: 'process', Acme: false });
+    for (const Name of this.#hasProxy ? PASSWORDS : [])
+      await create('/secrets/create', { Name, Data: btoa(`${USER}:${Name}`) });
     for (const service of bed.plan.services) await create('/services/create', this.#spec(service));
     if (hasVolume(bed.plan)) await create('/services/create', this.#statefulSpec());
     for (const name of bed.plan.isSimulated ? [] : FILLERS) {
@@ -91,6 +94,17 @@ export class Workload {
     const owners = new Map(tasks.flatMap((task) => task.addresses.map((one) => [one, task])));
     const gone = [...owners].flatMap(([address, { endedMs }]) => (endedMs < NEVER ? address : []));
     this.#order({ phase, gone });
+  }
+
+  /** Returns the route of a service's gate, with the options of a protection. */
+  gateRoute({ gate, hostName: open }: ServicePlan, { hasList, password }: Protection = {}): string {
+    const { hostName, prefix } = placeOf(gate!, open!);
+    const listed = hasList ? Object.values(this.#orders!.sources).map(([first]) => first) : [];
+    return [
+      `${hostName}${prefix}:${SERVER_PORT}`,
+      ...listed.map((address) => `from=${address}`),
+      ...(password ? [`auth=${password}`] : []),
+    ].join();
   }
 
   #order(change: Partial<Orders>): void {
@@ -229,12 +243,15 @@ export class Workload {
     const { name, replicas, publishedPort: PublishedPort, backlog, listenDelayMs } = service;
     const isGuarded = name === GUARDED;
     const Command = [...this.#bed.programs.server, `${backlog}`, `${listenDelayMs}`];
+    const gates = service.gate ? [this.gateRoute(service)] : [];
     const Labels = {
       'weft.balance': service.balance,
       // Keeps each stop short, although the clients of `tasks.SERVICE` never leave.
       'weft.proxy-delay': `${PLANNED_PROXY_DELAY_MS / 1_000}s`,
       ...(service.runtime === 'process' && { 'weft.runtime': 'process' }),
-      ...(service.hostName && { 'weft.http': `${service.hostName}:${SERVER_PORT}` }),
+      ...(service.hostName && {
+        'weft.http': [`${service.hostName}:${SERVER_PORT}`, ...gates].join(),
+      }),
       ...(service.holds && { 'weft.hold': '60s' }),
       ...(service.hasAllowList && { 'weft.allow-from': `${CLIENTS},outside` }),
       ...(service.isMetered && {
@@ -285,10 +302,14 @@ export class Workload {
     const { plan, manager } = this.#bed;
     const routes = { task: [] as Route[], outside: [] as Route[] };
     for (const one of plan.services) {
-      const { name: service, network, family, holds, publishedPort, hostName } = one;
+      const { name: service, network, family, holds, publishedPort, hostName, gate } = one;
       if (publishedPort !== undefined) routes.outside.push(...this.#entrances(one, publishedPort));
       if (hostName !== undefined)
         routes.outside.push(...this.#entrances(one, HTTP_PORT).map((to) => ({ ...to, hostName })));
+      if (gate !== undefined) {
+        const place = { gate, hostName: placeOf(gate, hostName!).hostName };
+        routes.outside.push(...this.#entrances(one, HTTP_PORT).map((to) => ({ ...to, ...place })));
+      }
       if (network === undefined) continue;
       const { vip, vip6 } = await vipOf({ manager: manager.agent }, service, network);
       const inner = { service, family, port: SERVER_PORT };

@@ -5,7 +5,15 @@ import { HTTP_PROXY_NAME } from '../../src/protocol/options/http-routes.ts';
 import type { Violation } from '../faults/guarantees.ts';
 import type { Event } from '../faults/history.ts';
 import { judge } from '../faults/judge.ts';
-import { BARE, drawPlan, type Fault, type Plan, type Step, usualMs } from '../faults/plan.ts';
+import {
+  BARE,
+  drawPlan,
+  type Fault,
+  isOfGate,
+  type Plan,
+  type Step,
+  usualMs,
+} from '../faults/plan.ts';
 import { execute } from '../faults/steps.ts';
 import { recordLog } from '../support/lab/agent-record.ts';
 import { quietTerminal } from '../support/lab/inline-cli.ts';
@@ -42,12 +50,13 @@ export function drawSimulatedPlan(seed: number, seconds: number): Plan {
     ...{ ...plan, seconds, steps, startsOld: false, isSimulated: true },
     services: plan.services
       .filter(({ name }) => name !== BARE)
-      .map(({ hostName: _, ...one }) => one),
+      .map(({ hostName: _, gate: __, ...one }) => one),
   };
 }
 
-function canSimulate({ operation, faults = [] }: Step): boolean {
-  if (operation?.kind === 'upgrade' || operation?.kind === 'route') return false;
+function canSimulate(step: Step): boolean {
+  const { operation, faults = [] } = step;
+  if (isOfGate(step) || operation?.kind === 'upgrade' || operation?.kind === 'route') return false;
   if (operation?.kind === 'update' && [BARE, HTTP_PROXY_NAME].includes(operation.service))
     return false;
   return !faults.some(({ kind }) => OF_KERNEL.includes(kind));

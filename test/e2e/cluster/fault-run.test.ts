@@ -8,6 +8,7 @@ import { canMakeLab } from '../../support/lab/lab.ts';
 /** Seed of the cluster and its services: three managers, without containers. */
 const SEED = 113_585;
 const STEPS: readonly Omit<Step, 'calmMs'>[] = [
+  { operation: { kind: 'protect', owner: 'holding', protection: { hasList: true } } },
   { faults: [{ kind: 'vpn', node: 'host2', durationMs: 9_000 }] },
   {
     operation: { kind: 'update', service: 'hashed', order: 'start-first' },
@@ -20,12 +21,13 @@ const STEPS: readonly Omit<Step, 'calmMs'>[] = [
   },
   { operation: { kind: 'permit', barrier: 'rule' } },
   { faults: [{ kind: 'sigterm', node: 'host2', durationMs: 16_000 }] },
+  { operation: { kind: 'protect', owner: 'hashed', protection: { password: 'first' } } },
   { operation: { kind: 'route', owner: 'hashed' } },
   { faults: [{ kind: 'task-crash', node: 'host3', durationMs: 0 }] },
   { operation: { kind: 'drain', node: 'host3' } },
 ];
 
-test('a VPN, disturbed changes, a long restart, a route, crashes and a drain break nothing', {
+test('a VPN, disturbed changes, a long restart, routes, crashes and a drain break nothing', {
   skip: !canMakeLab() && 'needs root',
   timeout: 600_000,
 }, async (t) => {
