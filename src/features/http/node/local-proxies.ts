@@ -198,12 +198,14 @@ export class LocalProxies {
       const proxy = this.#proxyOf(taskId);
       // A host must have its certificate before its clients are sent to HTTPS.
       const hasAll = await this.#loadCertificates(socket, proxy, services);
-      // Contents follow their routes, and only for a task that is to run.
-      if (
-        !(hasAll && this.#hasPasswords(services)) &&
+      // Contents follow their routes, and only for a task that is to run. A task that drains thus
+      // keeps its map with the passwords, unless that has an earlier protection.
+      const hasPasswords = this.#hasPasswords(services);
+      const keepsMap =
         known.task(taskId)?.desiredState === 'running'
-      )
-        return;
+          ? !(hasAll && hasPasswords)
+          : !hasPasswords && proxy.protection === protectionOf(services);
+      if (keepsMap) return;
       const lines = this.#routeMap.lines(services, settings);
       const map = lines.join('\n');
       if (map !== proxy.map) await socket.setMap(lines);
