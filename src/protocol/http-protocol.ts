@@ -39,7 +39,12 @@ export interface ProxyAssignment {
   readonly usesAcme: boolean;
   /** Thumbprint of the ACME account's key (RFC 7638), which answers every challenge. */
   readonly thumbprint?: string;
+  /** Tokens of the leader's orders, which the proxy answers also where tasks get the challenges. */
+  readonly tokens?: readonly string[];
 }
+
+/** Token with which the leader checks whether a host name leads to the cluster. */
+export const NAME_CHECK_TOKEN = 'weft-name-check';
 
 /** Paths within a task of the proxy. */
 export const PROXY_FILES = {

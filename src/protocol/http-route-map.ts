@@ -4,7 +4,8 @@
 //
 // A route's key is `HOST/PREFIX/`. Its value is
 // `KIND:ADDRESS:PORT:CONNECTIONS:SCHEME:ID[:+FLAGS:BACKEND][:canary]`. Every other key has a colon
-// before its first slash, which no host name has.
+// before its first slash, which no host name has, except `=thumbprint`. `=token:TOKEN:` marks a
+// challenge of the leader.
 
 import type { RouteOptions } from './options/route-options.ts';
 

@@ -36,8 +36,11 @@ export interface CertificateRecord {
   readonly issued?: IssuedCertificate;
   /** Directory to which `order` and `failure` apply. */
   readonly directory: string;
-  /** Order in progress. Without `url`, the CA may have it, but its answer is not stored. */
-  readonly order?: { readonly key: string; readonly url?: string };
+  /**
+   * Order in progress. Without `url`, the CA may have it, but its answer is not stored.
+   * `token` is that of the challenge, if the host's tasks get the other challenges.
+   */
+  readonly order?: { readonly key: string; readonly url?: string; readonly token?: string };
   readonly failure?: AcmeFailure;
 }
 

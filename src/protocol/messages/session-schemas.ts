@@ -14,6 +14,9 @@ import { INTERFACES_MAX } from '../options/port-restrictions.ts';
 import { MANAGER_STATES, TASK_STATES } from '../reported-states.ts';
 import { boundedReport, volumeReportSchema } from './volume-reports.ts';
 
+/** Maximum number of ACME tokens that the HTTP proxies know at a time. */
+export const TOKENS_MAX = 32;
+
 /** Maximum timestamp in a message: the latest time that a Date can hold (ECMA-262, time values). */
 export const TIMESTAMP_MS_MAX = 8_640_000_000_000_000;
 /** Maximum number of leases per node. Exceeds the number of containers that fit on a host. */
@@ -89,6 +92,8 @@ export const descriptionSchema = lazyObject(() => ({
   isShuttingDown: z.literal(true).exactOptional(),
   /** Thumbprint of the ACME account with which the node's HTTP proxies answer challenges. */
   acmeThumbprint: text(64).exactOptional(),
+  /** Tokens that those proxies answer instead of passing them to a task. */
+  acmeTokens: z.array(text(256)).max(TOKENS_MAX).exactOptional(),
   /** Node labels that `engine.labels.*` placement constraints match. */
   labels: z.record(z.string(), text(4_096)).exactOptional(),
   /** Absent from older agents, which only run processes. */

@@ -124,7 +124,7 @@ export function isChallengeRoute({ prefix }: HttpRoute): boolean {
 }
 
 /** Checks whether the first route's host matches every name that the second's does. */
-export function coversHost({ host }: HttpRoute, other: HttpRoute): boolean {
+export function coversHost({ host }: HttpRoute, other: Pick<HttpRoute, 'host'>): boolean {
   return host === ANY_HOST || namesCovering(other.host).includes(host);
 }
 

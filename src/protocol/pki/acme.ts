@@ -24,6 +24,8 @@ export interface AcmeOrder {
   readonly key: string;
   /** True if an earlier step has asked for the validation. A CA may count each request. */
   readonly isAsked: boolean;
+  /** True if the step is to return the challenge's token instead of asking for the validation. */
+  readonly needsToken?: boolean;
 }
 
 /** The CA's advice on the renewal of a certificate (RFC 9773 section 4.2). */
@@ -80,7 +82,7 @@ export interface AcmeClient {
   advance(
     session: AcmeSession,
     order: AcmeOrder,
-  ): Promise<{ readonly chain: string } | { readonly waitMs: number }>;
+  ): Promise<{ readonly chain: string } | { readonly waitMs: number; readonly token?: string }>;
   /** Returns undefined if the CA gives no advice. Needs no account. */
   renewalAdvice(server: AcmeServer, pem: string): Promise<RenewalAdvice | undefined>;
 }

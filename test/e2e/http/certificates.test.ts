@@ -179,6 +179,18 @@ test('the leader obtains and renews certificates', {
     await client.until('https://elsewhere.test/', 200, 90_000);
   });
 
+  await t.test(
+    "a task that answers every challenge does not disturb the leader's order",
+    async (t) => {
+      const challenges = 'mail.test/.well-known/acme-challenge';
+      await update('--http-add', routes(['mail.test', challenges]), 'shop');
+      await client.until('https://mail.test');
+      t.has(await client.get(`http://${challenges}/own`), { status: 200, service: 'shop' });
+      t.same(ca.orders.filter((host) => host === 'mail.test').length, 1);
+      await update('--http-rm', `mail.test,${challenges}`, 'shop');
+    },
+  );
+
   await t.test('no disk, log or event has a key', async (t) => {
     const filesIn = (folder: string) =>
       readdirSync(folder, { recursive: true, withFileTypes: true })

@@ -123,7 +123,11 @@ export class LoneProxy {
     });
     const contentOf = (id: string) => (id in secrets ? Buffer.from(secrets[id]!) : undefined);
     const map = new RouteMap(VIEW as never, contentOf);
-    const settings = { usesAcme: certified !== undefined, thumbprint: THUMBPRINT };
+    const settings = {
+      usesAcme: certified !== undefined,
+      thumbprint: THUMBPRINT,
+      tokens: ['leader'],
+    };
     await this.socket.setMap(map.lines(assignments, settings));
   }
 

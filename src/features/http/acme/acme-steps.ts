@@ -24,6 +24,8 @@ const DETAIL_CHARS_MAX = 1_500;
 const SEARCH_REQUESTS_MAX = 200;
 /** Maximum length of a common name (RFC 5280 appendix A). */
 const COMMON_NAME_CHARS_MAX = 64;
+/** Pattern of a challenge's token (section 8.3), which becomes a key of the proxy's map. */
+const TOKEN = /^[\w-]{1,256}$/;
 /** Codes with which OpenSSL and Node.js refuse a server's certificate. */
 const UNTRUSTED = /CERT|SELF_SIGNED|UNABLE_TO_VERIFY|INVALID_CA/;
 
@@ -183,7 +185,7 @@ async function read<Resource = acme.Order>(client: acme.Client, url: string): Pr
 
 async function advance(
   client: acme.Client,
-  { host, url, key, isAsked }: AcmeOrder,
+  { host, url, key, isAsked, needsToken }: AcmeOrder,
 ): ReturnType<AcmeClient['advance']> {
   const order = await read(client, url);
   if (order.status === 'valid') return { chain: await client.getCertificate(order) };
@@ -204,6 +206,10 @@ async function advance(
     }
     if (authorization?.status === 'pending' && !isAsked) {
       if (challenge === undefined) throw refusal({ detail: 'it offers no HTTP-01' }, 'refused');
+      if (needsToken) {
+        if (TOKEN.test(challenge.token)) return { waitMs: 0, token: challenge.token };
+        throw refusal({ detail: 'its token is invalid' }, 'refused');
+      }
       await client.completeChallenge(challenge).catch((error: unknown) => {
         // An earlier leader's validation may run or have just ended. The next step sees its result.
         if (!['malformed', 'conflict'].includes(problemOf(error).type)) throw error;

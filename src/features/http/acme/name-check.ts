@@ -4,10 +4,10 @@ import { Resolver } from 'node:dns/promises';
 import { once } from 'node:events';
 import { type IncomingMessage, request as plainRequest } from 'node:http';
 import { request as tlsRequest } from 'node:https';
+import { NAME_CHECK_TOKEN } from '../../../protocol/http-protocol.ts';
 import type { NameCheck } from '../../../protocol/pki/acme.ts';
 
-const TOKEN = 'weft-name-check';
-const PATH = `/.well-known/acme-challenge/${TOKEN}`;
+const PATH = `/.well-known/acme-challenge/${NAME_CHECK_TOKEN}`;
 const DNS_TIMEOUT_MS = 1_000;
 const HTTP_TIMEOUT_MS = 3_000;
 const ADDRESSES_MAX = 8;
@@ -23,7 +23,7 @@ export const checkName: NameCheck = async (host, thumbprint) => {
   // The leader may lack a route to some addresses, such as those of IPv6.
   const heard = bodies.filter((body) => body !== undefined);
   if (heard.length === 0) return { addresses, answer: 'none' };
-  const isCluster = heard.every((body) => body.trimEnd() === `${TOKEN}.${thumbprint}`);
+  const isCluster = heard.every((body) => body.trimEnd() === `${NAME_CHECK_TOKEN}.${thumbprint}`);
   return { addresses, answer: isCluster ? 'cluster' : 'other' };
 };
 

@@ -16,6 +16,7 @@ import {
   nextFailure,
   renewalAtMs,
 } from './acme-schedule.ts';
+import { sharesChallenges, untilProxiesKnow } from './challenge-tokens.ts';
 import { orderByDns, usesDns } from './dns-orders.ts';
 import { bindingOf } from './external-account.ts';
 
@@ -120,6 +121,19 @@ export class AcmeAttempts {
     const replaced = issued?.directory === directory ? atob(issued.data) : undefined;
     url ??= await this.#client.order(session, host, replaced);
     if (url !== known?.url) await store({ key, url });
+    if (sharesChallenges(state, host)) {
+      const step = await this.#client.advance(session, {
+        host,
+        url,
+        key,
+        isAsked: false,
+        needsToken: true,
+      });
+      if ('token' in step) {
+        await store({ key, url, token: step.token });
+        await untilProxiesKnow(this.#term, step.token);
+      }
+    }
     const untilMs = clock.nowMs() + ORDER_MS_MAX;
     for (let turn = 1; ; turn += 1) {
       scope.signal.throwIfAborted();

@@ -20,6 +20,9 @@ export const DATE_CHECK_MS = 600_000;
 /** Longest time before the end of an own certificate from which ACME replaces it. */
 const HANDOVER_MS_MAX = 30 * 24 * 3_600_000;
 
+/** End of the name that a removed secret has while its certificate serves. No real name has a space. */
+export const REMOVED = ' (removed)';
+
 export const ROUTED_SERVICES: Index<'services'> = subsetOf(
   'services',
   ({ routes }) => routes !== undefined,
@@ -63,7 +66,7 @@ export function hostCertificates(view: StateView, nowMs: number): HostCertificat
   const keptOf = byHostName(
     [...view.all('kept-certificates')]
       .filter((one) => isValidAt(one, nowMs))
-      .map((one) => ({ ...one, secret: `${one.secret} (removed)`, keptFrom: one.secret })),
+      .map((one) => ({ ...one, secret: one.secret + REMOVED, keptFrom: one.secret })),
   );
   const isOwnOnly = httpProxyOf(view) !== undefined && acmeSettingsOf(view) === undefined;
   const routes = [...view.select(ROUTED_SERVICES)].flatMap(({ routes = [] }) => routes);

@@ -11,7 +11,7 @@ import { formatRouteOptions } from '../../../protocol/options/route-options.ts';
 import { acmeSettingsOf, renewNow, retryOrders } from './acme-schedule.ts';
 import { type CertificateStatus, certificateStatuses } from './certificate-status.ts';
 import { checkBinding, withoutOldBinding } from './external-account.ts';
-import { proxyNodes } from './host-certificates.ts';
+import { proxyNodes, REMOVED } from './host-certificates.ts';
 import { httpProxyOf } from './proxy-lookup.ts';
 import { disableProxy, enableProxy, proxySpec } from './proxy-service.ts';
 
@@ -77,7 +77,9 @@ function whyNotOrdered(status: CertificateStatus | undefined): string {
 }
 
 function lostCertificates(view: StateView, nowMs: number): string[] {
-  const { length } = certificateStatuses(view, nowMs).filter(({ source }) => source === 'acme');
+  const { length } = certificateStatuses(view, nowMs).filter(
+    ({ source, secret }) => source === 'acme' || secret?.endsWith(REMOVED),
+  );
   if (length === 0) return [];
   return [
     `${HTTP_WARNING}plain HTTP replaces the ACME certificates of ${countOf(length, 'host name')}, which browsers may refuse: --email brings them back`,

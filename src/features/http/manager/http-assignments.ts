@@ -7,6 +7,7 @@ import type {
 import { httpAssignment, routesOf } from '../../../protocol/http-protocol.ts';
 import type { ContentAssignment, ServiceAssignment } from '../../../protocol/session-protocol.ts';
 import { acmeSettingsOf } from './acme-schedule.ts';
+import { openTokens } from './challenge-tokens.ts';
 import {
   DATE_CHECK_MS,
   type HostCertificates,
@@ -88,7 +89,10 @@ export class HttpAssignments implements PartWork {
       const { state } = this.#term;
       const { thumbprint } =
         state.find('acme-accounts', acmeSettingsOf(state)?.directory ?? '') ?? {};
-      return thumbprint ? { ...service, httpProxy: { ...httpProxy, thumbprint } } : service;
+      if (thumbprint === undefined) return service;
+      const tokens = openTokens(state);
+      const answers = { thumbprint, ...(tokens.length > 0 && { tokens }) };
+      return { ...service, httpProxy: { ...httpProxy, ...answers } };
     }
     if (http === undefined) return service;
     const ids = routesOf(http).map(({ host, auth = '' }) => {

@@ -25,10 +25,7 @@ export const HTTP: Feature<RouteCounters> = {
     return {
       api: counters,
       define: ({ services }) => proxies.define(services),
-      describe: (described) => {
-        const { thumbprint } = proxies;
-        return thumbprint === undefined ? described : { ...described, acmeThumbprint: thumbprint };
-      },
+      describe: (described) => ({ ...described, ...proxies.answers }),
       published: wake,
       applied: () => proxies.untilCurrent(),
       applyFault: () =>

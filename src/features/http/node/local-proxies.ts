@@ -1,10 +1,16 @@
+import { isSameJson } from '../../../core/json-values.ts';
 import { Selection } from '../../../core/list-changes.ts';
 import type { Loop, Scope } from '../../../core/scope.ts';
 import { KeptDescriptors } from '../../../io/linux/netns-descriptors.ts';
 import type { Node } from '../../../node/node.ts';
+import type { ProxyAssignment } from '../../../protocol/http-protocol.ts';
 import { routesOf } from '../../../protocol/http-protocol.ts';
 import { formatRoutes, HTTP_PROXY_NAME } from '../../../protocol/options/http-routes.ts';
-import type { ServiceAssignment, TaskAssignment } from '../../../protocol/session-protocol.ts';
+import type {
+  NodeDescription,
+  ServiceAssignment,
+  TaskAssignment,
+} from '../../../protocol/session-protocol.ts';
 import { ProxyRefusal, ProxySocket } from './proxy-socket.ts';
 import { RouteMap } from './route-map.ts';
 
@@ -31,6 +37,8 @@ interface Proxy {
   readonly sockets: KeptDescriptors;
 }
 
+type ChallengeAnswers = Pick<NodeDescription, 'acmeThumbprint' | 'acmeTokens'>;
+
 export type LocalProxiesDeps = Pick<Node, 'known' | 'view' | 'tasks' | 'inNetnsOf' | 'session'>;
 
 /** Loader of routes and certificates into this node's tasks of the HTTP proxy. */
@@ -43,7 +51,7 @@ export class LocalProxies {
   readonly #proxies = new Map<string, Proxy>();
   readonly #services = new Selection<ServiceAssignment>(({ httpProxy }) => httpProxy !== undefined);
   #service: ServiceAssignment | undefined;
-  #thumbprint: string | undefined;
+  #answers: ChallengeAnswers = {};
   #absentSinceMs: number | undefined;
   #hasFailed = false;
   /** Callers of {@link untilCurrent}. BOUNDED by the assignments until the proxies have them. */
@@ -85,9 +93,9 @@ export class LocalProxies {
     return new Map(this.started.flatMap((id) => [...(this.#proxies.get(id)?.refused ?? [])]));
   }
 
-  /** Thumbprint with which all proxies of this node have answered challenges at the last check. */
-  get thumbprint(): string | undefined {
-    return this.#thumbprint;
+  /** Thumbprint and tokens with which all proxies of this node answered at the last check. */
+  get answers(): ChallengeAnswers {
+    return this.#answers;
   }
 
   define(services: readonly ServiceAssignment[]): void {
@@ -191,7 +199,7 @@ export class LocalProxies {
       this.#proxies.delete(id);
     }
     const settings = this.#service?.httpProxy;
-    if (settings === undefined) return this.#confirm(undefined);
+    if (settings === undefined) return this.#confirm({});
     let hasLoaded = false;
     const { services } = known;
     const isComplete = await this.forEach(async (socket, taskId) => {
@@ -214,7 +222,7 @@ export class LocalProxies {
       proxy.loaded.resolve();
       hasLoaded = true;
     });
-    if (isComplete && hasLoaded) this.#confirm(settings.thumbprint);
+    if (isComplete && hasLoaded) this.#confirm(settings);
     const nowMs = this.#scope.clock.nowMs();
     this.#absentSinceMs = isComplete ? undefined : (this.#absentSinceMs ?? nowMs);
     if (this.#absentSinceMs === undefined) return undefined;
@@ -236,9 +244,13 @@ export class LocalProxies {
       .every(({ authId }) => authId === undefined || this.#node.tasks.content(authId));
   }
 
-  #confirm(thumbprint: string | undefined): undefined {
-    if (thumbprint === this.#thumbprint) return;
-    this.#thumbprint = thumbprint;
+  #confirm({ thumbprint, tokens }: Partial<ProxyAssignment>): undefined {
+    const answers = {
+      ...(thumbprint && { acmeThumbprint: thumbprint }),
+      ...(tokens && { acmeTokens: tokens }),
+    };
+    if (isSameJson(answers, this.#answers)) return;
+    this.#answers = answers;
     this.#node.session.descriptionChanged();
   }
 

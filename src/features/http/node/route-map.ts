@@ -2,6 +2,7 @@
 
 import type { EndpointIndex } from '../../../node/gossip/endpoint-index.ts';
 import {
+  NAME_CHECK_TOKEN,
   type ProxyAssignment,
   type RouteAssignment,
   routesOf,
@@ -35,9 +36,11 @@ export class RouteMap {
   }
 
   lines(services: readonly ServiceAssignment[], proxy: ProxyAssignment): string[] {
-    const { thumbprint, usesAcme } = proxy;
+    const { thumbprint, tokens = [], usesAcme } = proxy;
     const routes = services.flatMap((service) => this.#linesOf(service, usesAcme));
-    return thumbprint === undefined ? routes : [`=thumbprint ${thumbprint}`, ...routes];
+    if (thumbprint === undefined) return routes;
+    const own = [NAME_CHECK_TOKEN, ...tokens].map((token) => `=token:${token}: 1`);
+    return [`=thumbprint ${thumbprint}`, ...own, ...routes];
   }
 
   #linesOf(service: ServiceAssignment, usesAcme: boolean): string[] {

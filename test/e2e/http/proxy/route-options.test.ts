@@ -1,6 +1,5 @@
 // Tests the options of routes that change a request or its response, with each supported HAProxy.
 import { once } from 'node:events';
-import type { ServerResponse } from 'node:http';
 import { createServer as createH2cServer, createSecureServer } from 'node:http2';
 import { createServer as createTlsServer } from 'node:https';
 import { buffer } from 'node:stream/consumers';
@@ -167,10 +166,8 @@ for (const version of HAPROXY_VERSIONS) {
     });
 
     await t.test("a task answers its own challenges, and the proxy the leader's", async (t) => {
-      const answer = (path: string | undefined, response: ServerResponse) =>
-        path?.endsWith('/own') ? response.end('own.task') : response.writeHead(404).end('no');
       await proxy.serve(
-        echoServer(({ url }, response) => answer(url, response)),
+        echoServer((_, response) => response.end('task')),
         3010,
       );
       await proxy.route(
@@ -178,9 +175,11 @@ for (const version of HAPROXY_VERSIONS) {
         { certified: ['a.test'] },
       );
       for (const [host, token, body] of [
-        ['mail', 'own', 'own.task'],
-        ['mail', 'other', 'other.print'],
-        ['idle', 'other', 'other.print'],
+        ['mail', 'own', 'task'],
+        ['mail', 'leaders', 'task'],
+        ['mail', 'weft-name-check', 'weft-name-check.print'],
+        ['mail', 'leader', 'leader.print'],
+        ['idle', 'leader', 'leader.print'],
         ['a', 'own', 'own.print'],
       ])
         t.has(await client.get(`http://${host}.test${CHALLENGES}/${token}`), { status: 200, body });

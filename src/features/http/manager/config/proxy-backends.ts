@@ -23,20 +23,14 @@ const SERVER_SETTINGS = {
   h2c: 'proto h2 pool-max-conn 0 max-reuse 0',
 };
 
-/** Answer to a challenge, if the request is for one. */
-export const CHALLENGE_ANSWER =
-  'content-type text/plain lf-string "%[var(txn.token)].%[var(txn.key)]"';
-
 export function backends(): string {
   const variants = [{}, ...TASK_SCHEMES.map((scheme) => ({ scheme }))].flatMap(
     (one): RouteOptions[] => [one, { ...one, compress: true }],
   );
   const reusable = variants.filter(({ scheme }) => scheme === undefined);
-  return [
-    ...variants.flatMap((one) => [single(one), sticky(one)]),
-    ...reusable.map(reused),
-    challenge(),
-  ].join('\n\n');
+  return [...variants.flatMap((one) => [single(one), sticky(one)]), ...reusable.map(reused)].join(
+    '\n\n',
+  );
 }
 
 function head(name: string, options: RouteOptions): string {
@@ -88,15 +82,4 @@ function reused(options: RouteOptions): string {
   # would keep those of a draining one open. The last byte of the VIP selects the server.
   use-server vip%[var(txn.route),field(2,:),field(4,.)] if TRUE
   server-template vip 0-255 0.0.0.0:0 pool-purge-delay 500ms`;
-}
-
-/** A task gets a challenge first. One that the task does not answer is for the leader's order. */
-function challenge(): string {
-  const failures = [502, 503, 504];
-  return `${single({}).replace('single', 'challenge')}
-  timeout connect 3s
-  timeout server 5s
-  http-response return status 200 ${CHALLENGE_ANSWER} unless { status 200 }
-  ${lines(failures.map((status) => `http-error status ${status} ${CHALLENGE_ANSWER}`))}
-  http-after-response set-status 200`;
 }

@@ -28,7 +28,7 @@ import {
   pathRules,
   spellingRules,
 } from './option-rules.ts';
-import { backends, CHALLENGE_ANSWER } from './proxy-backends.ts';
+import { backends } from './proxy-backends.ts';
 import { forwardingRules, proxyProtocolRules, visitorRules } from './visitor-rules.ts';
 
 const HEALTH_PATH = '/.well-known/weft/health';
@@ -148,7 +148,7 @@ function routeRules(): string {
 
   http-request set-var(txn.key) str(=thumbprint),${LOOKUP} if { path_beg ${CHALLENGE_PREFIX}/ } { path_reg ^/[^/]+/[^/]+/[A-Za-z0-9_-]+$ }
   http-request set-var(txn.token) path,field(4,/) if ${isSet('key')}
-  http-request return status 200 ${CHALLENGE_ANSWER} if ${isSet('key')} !${has('challenge')}
+  http-request return status 200 content-type text/plain lf-string "%[var(txn.token)].%[var(txn.key)]" if ${isSet('key')} !${has('challenge')} || ${isSet('key')} { str(=token:),concat(,txn.token,:),${LOOKUP} -m found }
 
   http-request track-sc0 str(${NO_ROUTE_ID}) table ${ROUTE_TABLE} unless is-routed
   ${refuse(404, 'No service has this host name and path', '!is-routed')}
@@ -172,7 +172,6 @@ function backendRules(): string {
   return `http-request set-var(txn.start) date(0,ms)
   http-request set-dst var(txn.route),field(2,:)
   http-request set-dst-port var(txn.route),field(3,:)
-  use_backend challenge if ${isSet('key')}
   use_backend sticky%[var(txn.backend)] if ${uses('sticky')}
   # A client's first request takes no idle connection, so it must not leave one behind.
   use_backend reused%[var(txn.backend)] if ${uses('reuse')} { fe_req_rate gt ${REUSE_REQUESTS_PER_SECOND} } !{ http_first_req }
