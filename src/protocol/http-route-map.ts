@@ -30,7 +30,7 @@ export const ROUTE_FLAGS = {
 
 /**
  * Subject of an entry `=ID:SUBJECT:REST`, where ID is that of a route.
- * - `from`: REST is `LENGTH:DIGITS`, the start of an admitted address in hex.
+ * - `from`: REST is `LENGTH:DIGITS`, the start of an address in hex. The value 1 admits it.
  * - `auth`: REST is the SHA-256 of a valid `USER:PASSWORD` in hex.
  * - `redirect`, `prefix`: the value is the target, or the prefix to strip.
  * - `headers`: the value has the letter of each header that the route sets or removes.

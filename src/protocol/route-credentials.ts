@@ -1,5 +1,5 @@
 /** Pattern of the hashes that htpasswd writes, also with the doubled dollars of Compose. */
-const HASH = /^(?:\$\$?(?:apr1|[156y]|2[abxy]?)\$|\{SHA\})/;
+const HASH = /^(?:\$\$?(?:apr1|[156y]|2[abxy]?)\$|\{(?:S?SHA\d*|S?MD5|CRYPT|PLAIN)\})/;
 const USERS_MAX = 1_000;
 
 /**
@@ -15,7 +15,9 @@ export function parseCredentials(data: Uint8Array): string[] {
     const [, password] = /^[^:\s\p{C}][^:\p{C}]*:(\P{C}+)$/u.exec(line) ?? [];
     // A byte that is not UTF-8 has become U+FFFD, which no browser would send.
     if (password === undefined || line.includes('\ufffd')) {
-      throw new RangeError(`line ${at + 1} is invalid, expected USER:PASSWORD`);
+      throw new RangeError(
+        `line ${at + 1} is invalid, expected USER:PASSWORD in UTF-8, without indentation`,
+      );
     }
     if (!HASH.test(password)) return line;
     throw new RangeError(`line ${at + 1} has a hash of htpasswd, expected the password itself`);

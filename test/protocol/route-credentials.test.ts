@@ -10,11 +10,12 @@ test('passwords are read as people save them', (t) => {
 
 test('an invalid line is named, and not quoted', (t) => {
   for (const [data, message] of [
-    ['a:b\nsecret', /^line 2 is invalid, expected USER:PASSWORD$/],
+    ['a:b\nsecret', /^line 2 is invalid, expected USER:PASSWORD in UTF-8, without indentation$/],
     ['a:', /^line 1 is invalid/],
     [':secret', /^line 1 is invalid/],
     [Buffer.from('a:pä', 'latin1'), /^line 1 is invalid/],
     ['a:$apr1$x$y', /^line 1 has a hash of htpasswd, expected the password itself$/],
+    ['a:{SSHA}x', /hash of htpasswd/],
     ['a:$2y$05$x', /hash of htpasswd/],
     ['a:$$2y$$05$$x', /hash of htpasswd/],
     ['# nobody', /^it has 0 users/],

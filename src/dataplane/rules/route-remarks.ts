@@ -1,8 +1,8 @@
 // Sentences of `weft rules check` about HTTP routes, which are a second way into a service.
 
 import { ipCidrContains, parseCidrOrIp } from '../../core/net/cidr.ts';
-import { routesOf } from '../../protocol/http-protocol.ts';
-import { type HttpRoute, routeName } from '../../protocol/options/http-routes.ts';
+import { type RouteAssignment, routesOf } from '../../protocol/http-protocol.ts';
+import { routeName } from '../../protocol/options/http-routes.ts';
 import type { RuleBook } from './rule-book.ts';
 import { matchesTraffic, outcomesOf, type RuleClient, type RulePair } from './rule-outcomes.ts';
 
@@ -37,9 +37,10 @@ export function routeRemarksOf(book: RuleBook, pair: RulePair): string[] {
 }
 
 /** The proxy sees a task or a host with another address than that of its overlay. */
-function describe(route: HttpRoute, { kind, addresses }: RuleClient): string {
-  const { from, auth } = route;
+function describe(route: RouteAssignment, { kind, addresses }: RuleClient): string {
+  const { from, auth, authId } = route;
   const subject = `Route ${routeName(route)}`;
+  if (auth && !authId) return `${subject} admits nobody: it needs the proxy and secret ${auth}.`;
   const password = auth === undefined ? '' : `, with a password of secret ${auth}`;
   if (from === undefined) return `${subject} admits every client${password}.`;
   const only = `admits only ${from.join(', ')}`;

@@ -6,6 +6,7 @@ import { checked, named, type OptionRow, oneOf, type Syntax } from './option.ts'
 import {
   formatRouteOptions,
   isOptionItem,
+  isProtected,
   parseRouteOptions,
   ROUTE_OPTION_NAMES,
   type RouteOptions,
@@ -176,6 +177,13 @@ export function readRoutes(labels: Labels = {}): HttpRoute[] {
   } catch {
     return [];
   }
+}
+
+/** Checks whether a text is a list of routes, of which one is protected. */
+export function hasProtectedRoute(text: string): boolean {
+  return (
+    /\b(?:auth|from)=/.test(text) && readRoutes({ [HTTP_OPTION.label]: text }).some(isProtected)
+  );
 }
 
 /** Returns the label of the routes with other names for their secrets, or nothing if none changes. */

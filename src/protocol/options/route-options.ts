@@ -36,6 +36,8 @@ const LISTS = ['from', 'header'] as const;
 export const ROUTE_OPTION_NAMES: readonly string[] = [...LISTS, ...SINGLE_VALUES, ...SWITCHES];
 
 const VALUE_CHARS_MAX = 4_096;
+/** Pattern of a value that has swallowed a protective option behind the wrong separator. */
+const SWALLOWED_PROTECTION = /[\s,;:|+](?:from|auth)=/;
 /** Pattern of an absolute URL or a path, without credentials, query and fragment. */
 const TARGET = /^(?:https?:\/\/[a-z0-9.-]+(?::\d{1,5})?|(?=\/))(?:\/[\w.~!$&'()*+;=:@%-]+)*$/i;
 
@@ -116,6 +118,9 @@ function splitItem(item: string): { name: string; value: string } {
     throw refusal(JSON.stringify(item), `${name} without a value`);
   }
   const value = unquoted(text ?? '');
+  if (SWALLOWED_PROTECTION.test(value ?? '')) {
+    throw refusal(`this value of ${name}`, 'a comma before from= or auth=, outside of quotes');
+  }
   if (value && value.length <= VALUE_CHARS_MAX) return { name, value };
   throw refusal(
     JSON.stringify(item.slice(0, 80)),

@@ -47,6 +47,9 @@ test('a route is private on every node once its command has returned', {
   await t.test('a change closes no connection, and replaces no task', async (t) => {
     const socket = await clients[0]!.webSocket('http://shop.test/ws');
     const opened = clients.map(({ connections }) => connections);
+    await add(',from=10.0.0.0/8');
+    const viaLoopback = ['curl', '-s', '--noproxy', '*', '--connect-to', '::127.0.0.1:', ADMIN];
+    t.match((await lab.exec(manager.host, viaLoopback)).stdout, /^403/);
     await add(',from=192.0.2.0/24');
     t.same(await statuses(ADMIN), [403]);
     t.same(await statuses('http://shop.test/%61dmin'), [403]);
@@ -103,7 +106,10 @@ test('a route is private on every node once its command has returned', {
       await agents[1]!.kill();
       t.has(await clients[0]!.get(ADMIN), { status: 401 });
       await agents[1]!.start();
-      await manager.weft('secret', 'rm', 'staff');
+      t.match(
+        (await manager.weft('secret', 'rm', 'staff')).stderr,
+        'nobody may use shop.test/admin until',
+      );
       await eventually(
         'nobody is admitted',
         async () => `${await statuses(ADMIN, as('ann:first'))}` === '401' || undefined,
@@ -145,6 +151,11 @@ test('a route is private on every node once its command has returned', {
             url,
           );
       }
+      const mistyped = file('private.yaml', stack.replace('x-weft-http', 'x-wef-http'));
+      await t.rejects(
+        manager.weft('stack', 'deploy', '-c', mistyped, 'private'),
+        /x-wef-http has a protected route/,
+      );
       await manager.weft('stack', 'rm', 'private');
       await manager.weft('http', 'disable');
     },

@@ -94,7 +94,13 @@ test('a slip in an option is refused, and never leaves an open route', (t) => {
   const cases = {
     'one of from': ['form=::1', 'From=::1', 'allow=::1'],
     'from=VALUE': ['from', 'from=', 'from=""', 'from= ::1', 'from="::1'],
-    'an address': ['from=any', 'from=office', 'from=10.0.0', 'from="::1,::2"', 'from=::1;auth=a'],
+    'an address': ['from=any', 'from=office', 'from=10.0.0', 'from="::1,::2"'],
+    'a comma before from= or auth=': [
+      'from=::1;auth=a',
+      'header=Server:a;auth=a',
+      'header="Server: a, from=::1"',
+      'redirect=/x;auth=a',
+    ],
     'HOST[/PREFIX]:PORT': ['from=::1,10.0.0.0/8', 'from=::1,fd00::1', 'private', 'from:10.0.0.0/8'],
     '': ['from=10.0.0.0/33', 'from =::1'],
     'the name of a secret': ['auth=ann:password', 'auth=/run/secrets/a'],

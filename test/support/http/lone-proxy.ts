@@ -128,7 +128,7 @@ export class LoneProxy {
       thumbprint: THUMBPRINT,
       tokens: ['leader'],
     };
-    await this.socket.setMap(map.lines(assignments, settings));
+    await this.socket.setMap(map.lines(assignments, settings, ['10.79.0.0/24']));
   }
 
   /** Lets a server be the tasks of all services, on a port. */

@@ -6,6 +6,7 @@ import { HttpAssignments } from './http-assignments.ts';
 import { KeptCertificates } from './kept-certificates.ts';
 import { chainWarnings, ownCertificate, ownCertificateChanged } from './own-certificates.ts';
 import { httpProxyOf } from './proxy-lookup.ts';
+import { authSecretChanged, passwordProblems } from './route-passwords.ts';
 import { admitToProxy, featuresOfRoutes } from './route-rules.ts';
 import { httpWarnings } from './route-warnings.ts';
 
@@ -25,8 +26,15 @@ export const HTTP_PART = {
   routes: httpRoutes,
   admit: admitToProxy,
   admitSecret: ownCertificate,
-  secretChanged: ownCertificateChanged,
+  secretChanged: (draft, change) => [
+    ...ownCertificateChanged(draft, change),
+    ...authSecretChanged(draft, change),
+  ],
   inUse: featuresOfRoutes,
   warnings: httpWarnings,
-  problems: (view, nowMs) => [...certificateWarnings(view, nowMs), ...chainWarnings(view, nowMs)],
+  problems: (view, nowMs) => [
+    ...certificateWarnings(view, nowMs),
+    ...chainWarnings(view, nowMs),
+    ...passwordProblems(view),
+  ],
 } as const satisfies ManagerPart;

@@ -1,9 +1,16 @@
+import { shortList } from '../../../core/phrases.ts';
 import { isTemplate } from '../../../manager/spec/content-spec.ts';
 import type { StateView } from '../../../manager/state/cluster-state.ts';
+import type { SecretChange } from '../../../manager/state/part-rules.ts';
 import { nameKey } from '../../../manager/state/record-keys.ts';
 import type { SecretRecord } from '../../../manager/state/records.ts';
 import { invalidLabel } from '../../../protocol/http/manager-error.ts';
-import { HTTP_OPTION } from '../../../protocol/options/http-routes.ts';
+import {
+  HTTP_OPTION,
+  HTTP_WARNING,
+  type HttpRoute,
+  routeName,
+} from '../../../protocol/options/http-routes.ts';
 import { parseCredentials } from '../../../protocol/route-credentials.ts';
 import type { ContentAssignment } from '../../../protocol/session-protocol.ts';
 import { ROUTED_SERVICES } from './host-certificates.ts';
@@ -33,6 +40,30 @@ export function checkAuthSecret(view: StateView, name: string): void {
   } catch (error) {
     throw error instanceof RangeError ? refusal(error.message) : error;
   }
+}
+
+/** Warns of a removed secret that routes name. */
+export function authSecretChanged(view: StateView, { before, after }: SecretChange): string[] {
+  if (before === undefined || after !== undefined) return [];
+  const routes = lockedRoutes(view).filter(({ auth }) => auth === before.spec.Name);
+  if (routes.length === 0) return [];
+  return [
+    `${HTTP_WARNING}nobody may use ${shortList(routes.map(routeName))} until secret ${before.spec.Name} exists again`,
+  ];
+}
+
+export function passwordProblems(view: StateView): string[] {
+  return Array.from(
+    Map.groupBy(lockedRoutes(view), ({ auth }) => auth),
+    ([name, routes]) =>
+      `Nobody may use ${shortList(routes.map(routeName))}, because secret ${name} is gone: create it again`,
+  );
+}
+
+function lockedRoutes(view: StateView): HttpRoute[] {
+  return [...view.select(ROUTED_SERVICES)]
+    .flatMap(({ routes = [] }) => routes)
+    .filter(({ auth }) => auth !== undefined && secretNamed(view, auth) === undefined);
 }
 
 function secretNamed(view: StateView, name: string): SecretRecord | undefined {

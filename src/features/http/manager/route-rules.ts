@@ -31,6 +31,7 @@ import { CONFIG_SETTINGS, PROXY_SETTINGS } from '../../../protocol/options/proxy
 import { proxyConfig } from './config/proxy-config.ts';
 import { checkDnsSettings } from './dns-orders.ts';
 import { ROUTED_SERVICES } from './host-certificates.ts';
+import { checkMisplacedOptions } from './misplaced-options.ts';
 import { servesOptions } from './proxy-files.ts';
 import { httpProxyOf } from './proxy-lookup.ts';
 import { checkAuthSecret } from './route-passwords.ts';
@@ -42,6 +43,7 @@ export function admitToProxy(
   before: ServiceRecord | undefined,
   change: ServiceChange,
 ): ServiceGrant {
+  if (change.isRequested) checkMisplacedOptions(draft, spec, before?.spec);
   const fields = admitRoutes(draft, change.id, spec, change.restored ?? before ?? {});
   if (fields.routes === undefined && !isHttpProxy(spec.Labels)) return {};
   const { id } = claimHttpNetwork(draft, change);

@@ -2,6 +2,7 @@
 
 import { shortList } from '../../../core/phrases.ts';
 import { restrictionsOf } from '../../../manager/objects/access-limits.ts';
+import { hasCanary } from '../../../manager/objects/canary-updates.ts';
 import type { StateView } from '../../../manager/state/cluster-state.ts';
 import type { ServiceRecord } from '../../../manager/state/records.ts';
 import {
@@ -16,7 +17,10 @@ import {
   wantsCertificate,
 } from '../../../protocol/options/http-routes.ts';
 import { PUBLISH_LABEL } from '../../../protocol/options/port-restrictions.ts';
+import { CONFIG_SETTINGS } from '../../../protocol/options/proxy-settings.ts';
 import { isProtected } from '../../../protocol/options/route-options.ts';
+import { acmeSettingsOf } from './acme-schedule.ts';
+import { hostCertificates } from './host-certificates.ts';
 import { httpProxyOf } from './proxy-lookup.ts';
 
 export function httpWarnings(
@@ -39,9 +43,11 @@ export function httpWarnings(
       ? [`no proxy serves the routes of service ${spec.Name}: run "weft http enable"`]
       : []),
     ...lostProtection(service, before?.routes ?? []),
+    ...(before ? undoneByRollback(service, before) : []),
+    ...trustsEverybody(service, before),
     ...added.flatMap(swallowedPort),
     ...(hasChanged
-      ? [...openRoutes(routes), ...otherWays(service), ...readablePasswords(routes)]
+      ? [...openRoutes(routes), ...otherWays(service), ...readablePasswords(view, routes)]
       : []),
   ].map((warning) => HTTP_WARNING + warning);
 }
@@ -63,6 +69,26 @@ function lostProtection({ routes = [] }: ServiceRecord, before: readonly HttpRou
     );
     const lost = (['from', 'auth'] as const).filter((name) => heir && old[name] && !heir[name]);
     return lost.map((name) => `${routeName(old)} is now served without its option ${name}`);
+  });
+}
+
+/** Describes a new protection that comes with new tasks, whose failure would roll it back. */
+function undoneByRollback(service: ServiceRecord, before: ServiceRecord): string[] {
+  const mayRollBack = service.spec.UpdateConfig?.FailureAction === 'rollback' || hasCanary(service);
+  if (!mayRollBack || service.taskVersion === before.taskVersion) return [];
+  if (lostProtection(before, service.routes ?? []).length === 0) return [];
+  return [
+    'if this update is rolled back, so is the new protection of its routes: check "weft http ls" afterwards',
+  ];
+}
+
+function trustsEverybody({ spec }: ServiceRecord, before?: ServiceRecord): string[] {
+  const { TrustedProxies, ProxyProtocol } = CONFIG_SETTINGS;
+  return [TrustedProxies, ProxyProtocol].flatMap(({ label, flag, parse }) => {
+    const text = spec.Labels?.[label] ?? '';
+    const isNew = text !== before?.spec.Labels?.[label];
+    if (!(isNew && parse(text)?.some((subnet) => subnet.endsWith('/0')))) return [];
+    return `${flag.split(' ')[0]} covers all clients, so each can claim any address, also for from=`;
   });
 }
 
@@ -118,8 +144,13 @@ function otherWays(service: ServiceRecord): string[] {
     });
 }
 
-function readablePasswords(routes: readonly HttpRoute[]): string[] {
-  const exposed = routes.filter((route) => route.auth && !wantsCertificate(route));
+function readablePasswords(view: StateView, routes: readonly HttpRoute[]): string[] {
+  const guarded = routes.filter(({ auth }) => auth !== undefined);
+  const isOwnOnly = guarded.length > 0 && httpProxyOf(view) && acmeSettingsOf(view) === undefined;
+  const own = isOwnOnly ? hostCertificates(view, 0).byHost : undefined;
+  const exposed = guarded.filter(
+    (route) => !wantsCertificate(route) || (own && !own.get(route.host)),
+  );
   if (exposed.length === 0) return [];
   return [`${shortList(exposed.map(routeName))} accepts passwords by plain HTTP`];
 }

@@ -202,6 +202,9 @@ export class LocalProxies {
     if (settings === undefined) return this.#confirm({});
     let hasLoaded = false;
     const { services } = known;
+    const ingress = known.networks
+      .filter((network) => network.ingress)
+      .flatMap(({ subnet, subnet6 = [] }) => [subnet, subnet6].flat());
     const isComplete = await this.forEach(async (socket, taskId) => {
       const proxy = this.#proxyOf(taskId);
       // A host must have its certificate before its clients are sent to HTTPS.
@@ -214,7 +217,7 @@ export class LocalProxies {
           ? !(hasAll && hasPasswords)
           : !hasPasswords && proxy.protection === protectionOf(services);
       if (keepsMap) return;
-      const lines = this.#routeMap.lines(services, settings);
+      const lines = this.#routeMap.lines(services, settings, ingress);
       const map = lines.join('\n');
       if (map !== proxy.map) await socket.setMap(lines);
       proxy.map = map;

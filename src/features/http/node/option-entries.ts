@@ -1,7 +1,7 @@
 // Entries of the proxy's map for the options of routes. `src/protocol/http-route-map.ts` has the format.
 
 import { createHash } from 'node:crypto';
-import { ipBits, parseCidrOrIp, widthOf } from '../../../core/net/cidr.ts';
+import { ipBits, ipCidrContains, parseCidrOrIp, widthOf } from '../../../core/net/cidr.ts';
 import {
   headerLetter,
   type MapSubject,
@@ -37,14 +37,21 @@ export function routeFlags(route: HttpRoute): string {
   return flags.join('') + (isChallengeRoute(route) ? ROUTE_FLAGS.challenge : '');
 }
 
-/** @param secret - Data of the secret `auth`. Without valid data, no user is admitted. */
-export function optionEntries(route: HttpRoute, secret: Uint8Array | undefined): string[] {
+/**
+ * @param secret - Data of the secret `auth`. Without valid data, no user is admitted.
+ * @param ingress - Subnets of the ingress network.
+ */
+export function optionEntries(
+  route: HttpRoute,
+  secret: Uint8Array | undefined,
+  ingress: readonly string[],
+): string[] {
   const { from = [], redirect, strip, prefix, headers } = route;
   const id = routeId(route);
   const letterOf = (name: string): string => headerLetter(ROUTE_HEADERS.indexOf(name));
   const values = Object.entries(headers ?? {}).filter(([, value]) => value !== '');
   return [
-    ...from.flatMap(addressPrefixes).map((digits) => entry(id, 'from', digits, '1')),
+    ...Array.from(verdictsOf(from, ingress), ([digits, value]) => entry(id, 'from', digits, value)),
     ...credentialsIn(secret).map((one) => entry(id, 'auth', sha256(one).toUpperCase(), '1')),
     ...(redirect ? [entry(id, 'redirect', '', redirect)] : []),
     ...(strip ? [entry(id, 'prefix', '', prefix)] : []),
@@ -96,6 +103,31 @@ function fold({ prefix }: HttpRoute): string {
 /** Encodes bytes as HAProxy's converter `hex` does, because a key can have no space. */
 function keyOf(bytes: string): string {
   return Buffer.from(bytes, 'latin1').toString('hex').toUpperCase();
+}
+
+/**
+ * Returns `1` for the starts of admitted addresses, and `0` for exceptions among them. A host's
+ * loopback clients, such as a tunnel's, have an ingress address, which a wider subnet does not mean.
+ */
+function verdictsOf(from: readonly string[], ingress: readonly string[]): Map<string, string> {
+  const subnets = from.map(parseCidrOrIp);
+  const excepted = ingress.filter((text) => {
+    const own = parseCidrOrIp(text);
+    const around = subnets.filter(
+      (one) => one.prefix <= own.prefix && ipCidrContains(one, own.address),
+    );
+    return around.length > 0 && around.every(({ prefix }) => prefix > 0 && prefix < own.prefix);
+  });
+  const verdicts = new Map(from.flatMap(addressPrefixes).map((digits) => [digits, '1']));
+  const within = from.filter((text) => {
+    const { address, prefix } = parseCidrOrIp(text);
+    return excepted
+      .map(parseCidrOrIp)
+      .some((own) => prefix > own.prefix && ipCidrContains(own, address));
+  });
+  for (const digits of excepted.flatMap(addressPrefixes)) verdicts.set(digits, '0');
+  for (const digits of within.flatMap(addressPrefixes)) verdicts.set(digits, '1');
+  return verdicts;
 }
 
 /** Lists the starts, in hex, of the addresses of a subnet. A digit stands for four bits. */

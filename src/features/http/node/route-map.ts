@@ -35,20 +35,25 @@ export class RouteMap {
     this.#contentOf = contentOf;
   }
 
-  lines(services: readonly ServiceAssignment[], proxy: ProxyAssignment): string[] {
+  /** @param ingress - Subnets of the ingress network. */
+  lines(
+    services: readonly ServiceAssignment[],
+    proxy: ProxyAssignment,
+    ingress: readonly string[],
+  ): string[] {
     const { thumbprint, tokens = [], usesAcme } = proxy;
-    const routes = services.flatMap((service) => this.#linesOf(service, usesAcme));
+    const routes = services.flatMap((service) => this.#linesOf(service, usesAcme, ingress));
     if (thumbprint === undefined) return routes;
     const own = [NAME_CHECK_TOKEN, ...tokens].map((token) => `=token:${token}: 1`);
     return [`=thumbprint ${thumbprint}`, ...own, ...routes];
   }
 
-  #linesOf(service: ServiceAssignment, usesAcme: boolean): string[] {
+  #linesOf(service: ServiceAssignment, usesAcme: boolean, ingress: readonly string[]): string[] {
     const { http } = service;
     if (http === undefined) return [];
     const connections = this.#connectionsOf(service);
     const secrets = http.guardedRoutes?.filter((one) => this.#secretOf(one) !== undefined).length;
-    const state = `${connections} ${usesAcme} ${secrets}`;
+    const state = `${connections} ${usesAcme} ${secrets} ${ingress}`;
     const known = this.#known.get(service);
     if (known?.state === state) return known.lines;
     const routes = routesOf(http);
@@ -60,7 +65,7 @@ export class RouteMap {
       const [flags, backend] = [shared + routeFlags(route), backendSuffix(route)];
       if (flags + backend !== '') fields.push(`+${flags}`, backend);
       if (service.balancing?.canary !== undefined) fields.push('canary');
-      const options = optionEntries(route, this.#secretOf(route));
+      const options = optionEntries(route, this.#secretOf(route), ingress);
       return [`${routeName(route)}/ ${fields.join(':')}`, ...options];
     });
     if (shared.includes(ROUTE_FLAGS.spelling)) lines.push(...ownerEntries(http.vip, routes));

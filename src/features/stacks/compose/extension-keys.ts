@@ -6,6 +6,7 @@ import {
   protectiveNameOf,
   RULE_OPTIONS,
 } from '../../../protocol/options/access-labels.ts';
+import { HTTP_OPTION, hasProtectedRoute } from '../../../protocol/options/http-routes.ts';
 import { NETWORK_OPTIONS } from '../../../protocol/options/network-options.ts';
 import { OPTIONS } from '../../../protocol/options/option-tables.ts';
 import { RUNTIME_KEY } from '../../../protocol/options/runtimes.ts';
@@ -13,7 +14,7 @@ import { DENY_BY_DEFAULT_OPTION } from '../../../protocol/options/traffic-rules.
 import { FROM_KEY, ON_KEY } from './convert/convert-ports.ts';
 import type { Section } from './section.ts';
 import type { Problem } from './stack-error.ts';
-import type { TreePath } from './tree.ts';
+import { entryOf, type TreeNode, type TreePath } from './tree.ts';
 
 const PREFIX = /^x[-_.]we(ft|tf)(?![a-z])[-_.]?/i;
 const SERVICE_KEYS = OPTIONS.service
@@ -38,13 +39,19 @@ function entry(name: string, place: string): [string, string] {
  * @param root - Top level of the Compose file, after all supported fields have been read.
  */
 export function extensionErrors(root: Section): Problem[] {
-  return root
-    .unread(/^x-/i)
-    .filter(({ path }) => isRefused(path))
-    .map((field) => ({
+  return root.unread(/^x-/i).flatMap((field) => {
+    if (isRefused(field.path)) {
+      return {
+        ...field,
+        message: `is not an extension of weft here: expected ${expectedFor(field.path)}`,
+      };
+    }
+    if (!holdsProtectedRoute(root, field.path)) return [];
+    return {
       ...field,
-      message: `is not an extension of weft here: expected ${expectedFor(field.path)}`,
-    }));
+      message: `has a protected route: expected that in ${HTTP_OPTION.composeKey}`,
+    };
+  });
 }
 
 /** Finds the unread fields that end like a list of rules, but may belong to another program. */
@@ -63,6 +70,21 @@ function isRefused(path: TreePath): boolean {
   if (path[2] === 'ports' && /^x-(from|on)$/i.test(name)) return true;
   // A field at the top level may only hold a YAML anchor.
   return PREFIX.test(name) || (path.length > 1 && protectiveNameOf(name) !== undefined);
+}
+
+/** Skips a field with the same text as the service's routes, which only holds their anchor. */
+function holdsProtectedRoute(root: Section, path: TreePath): boolean {
+  if (path[0] !== 'services') return false;
+  const textAt = (steps: TreePath): string => {
+    const node = steps.reduce<TreeNode | undefined>(
+      (outer, key) => entryOf(outer, String(key)),
+      root.node,
+    );
+    const items = node?.kind === 'list' ? node.items : [node];
+    return items.map((item) => (item?.kind === 'scalar' ? item.value : '')).join();
+  };
+  const text = textAt(path);
+  return hasProtectedRoute(text) && text !== textAt([...path.slice(0, 2), HTTP_OPTION.composeKey]);
 }
 
 function expectedFor(path: TreePath): string {

@@ -115,8 +115,15 @@ for (const version of HAPROXY_VERSIONS) {
       await proxy.exchange(
         `GET ${path}${at} HTTP/1.1\r\nHost: a.test\r\nUser-Agent: ${text}\r\nReferer: ${text}\r\nConnection: close\r\n\r\n`,
       );
-    await proxy.client().get('http://a.test/fine', { headers: { 'user-agent': 'curl' } });
-    t.has(await proxy.logged('path', '/fine'), { status: 200, agent: 'curl', state: '--' });
+    await proxy.client().get('http://a.test/fine', {
+      headers: { 'user-agent': 'curl', referer: 'http://b.test/p?token=x' },
+    });
+    t.has(await proxy.logged('path', '/fine'), {
+      status: 200,
+      agent: 'curl',
+      referer: 'http://b.test/p',
+      state: '--',
+    });
     t.has(await proxy.logged('path', `${path}0`), { agent });
     t.equal(proxy.log.length, 4);
     for (const line of proxy.log) t.match(line, /^\{[ -~]+\}$/);

@@ -170,6 +170,29 @@ for (const version of HAPROXY_VERSIONS) {
       );
     });
 
+    await t.test(
+      "a subnet admits the hosts' loopback clients only if it lies within their network",
+      async (t) => {
+        for (const [from, statuses] of Object.entries({
+          '10.0.0.0/8': [403, 403, 200],
+          '10.79.0.0/23': [403, 403, 200],
+          '10.0.0.0/8,from=10.79.0.2': [200, 403, 200],
+          '10.0.0.0/8,from=10.79.0.0/24': [200, 200, 200],
+          '0.0.0.0/0': [200, 200, 200],
+        })) {
+          await proxy.route([`a.test:3000,from=${from}`]);
+          const replies = ['10.79.0.2', '10.79.0.3', '10.79.1.1'].map((source) =>
+            proxy.client(source).get('http://a.test'),
+          );
+          t.same(
+            (await Promise.all(replies)).map(({ status }) => status),
+            statuses,
+            from,
+          );
+        }
+      },
+    );
+
     await t.test('a password is that of the route, and is asked for only over TLS', async (t) => {
       const routes = ['a.test:3000,auth=staff b.test:3000,auth=other c.test:3000,auth=gone'];
       const certified = ['a.test', 'b.test', 'c.test'];

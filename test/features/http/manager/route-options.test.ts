@@ -84,11 +84,12 @@ test('a second way into a service causes a warning', async (t) => {
       { 'weft.publish': '9001,from=::1' },
       ports(9001),
     ],
-    ['H:3000,auth=staff', /does not cover the published port 9002/, {}, ports(9002)],
+    ['H:3000,from=::1', /does not cover the published port 9002/, {}, ports(9002)],
     ['H:9003', /which is the published number: they may listen on 3000/, {}, ports(9003)],
     ['H/admin:3000,from=::1 www.H:3000', /protection of \S+\/admin does not cover www/],
     ['H/admin:3000,from=::1 H/pub:3000,strip', /does not cover \S+\/pub/],
     ['H:3000,auth=staff,plain', /accepts passwords by plain HTTP/],
+    ['H:3000,auth=staff', /accepts passwords by plain HTTP/],
     ['H/api:443:3000', /\/api:443 is the prefix of one route/],
     ['H/x:80;b.test:80', /a comma separates routes/],
     ['H:3000', /can still use its HTTP routes/, { 'weft.deny-from': 's0' }],
@@ -106,6 +107,14 @@ test('a second way into a service causes a warning', async (t) => {
   }
   const { body } = await change(lab, 's0', routed('h0.test:3000'));
   t.same(body.Warnings, ['http: h0.test/admin is now served without its option from']);
+  const rollsBack = {
+    ...routed('h0.test:3000,from=::1'),
+    UpdateConfig: { FailureAction: 'rollback' },
+  };
+  const TaskTemplate = { ContainerSpec: { Command: ['other'] } };
+  t.match((await change(lab, 's0', { ...rollsBack, TaskTemplate })).body.Warnings, [
+    /so is the new protection/,
+  ]);
 });
 
 test("the proxy's settings stay until they are changed, and only with its configuration", async (t) => {
@@ -124,8 +133,31 @@ test("the proxy's settings stay until they are changed, and only with its config
     t.match(await enable({ TrustedProxies }), refusal(/TrustedProxies.*expected addresses/));
   const { 'weft.http-trusted-proxy': _, ...Labels } = proxy().Labels ?? {};
   t.match(await change(lab, 'weft-http', { Labels }), refusal(/expected "weft http enable"/));
+  t.match((await enable({ TrustedProxies: '::/0' })).body.Warnings, [/covers all clients/]);
   await enable({ TrustedProxies: 'none' });
   t.notMatch(config(), 'is-trusted');
   await lab.post('/weft/http/disable', {});
   t.same((await lab.get('/secrets')).body, []);
+});
+
+test('a protection in the wrong label is refused', async (t) => {
+  const { create, secret } = await start(t);
+  await secret('shop_staff', 'ann:a');
+  const stack = { 'com.docker.stack.namespace': 'shop' };
+  for (const labels of [
+    { auth: 'staff', ...stack },
+    { 'auth=shop_staff': '' },
+    { from: '10.0.0.0/8' },
+  ])
+    t.match(
+      await create('a', 'a.test:80', labels),
+      refusal(/expected quotes around the whole label/),
+    );
+  const misplaced = refusal(
+    /it has a protected route, expected that in the service's label weft.http/,
+  );
+  t.match(await create('a', 'a.test:80', { 'wfet.http': 'a.test/admin:80,auth=x' }), misplaced);
+  const task = { ContainerSpec: { Command: ['a'], Labels: { 'weft.http': 'a.test:80,from=::1' } } };
+  t.match(await create('a', 'a.test:80', {}, { task }), misplaced);
+  t.match(await create('a', 'a.test:80', { auth: 'oidc', from: 'ci' }), { status: 201 });
 });

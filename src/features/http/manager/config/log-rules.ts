@@ -32,7 +32,7 @@ export function logRules(hasAccessLog: boolean): string {
     '"tls":"%[ssl_fc_err_str]"',
   ];
   const scope = hasAccessLog
-    ? `http-request set-var(txn.referer) req.fhdr(referer)
+    ? `http-request set-var(txn.referer) req.fhdr(referer),field(1,?)
   http-request set-var(txn.agent) req.fhdr(user-agent)`
     : `option dontlog-normal
   http-response set-log-level silent`;

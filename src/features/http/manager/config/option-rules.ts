@@ -36,7 +36,7 @@ export function spellingRules(): string {
 export function addressRules(): string {
   return `http-request set-var(txn.digits) src,hex if ${has('from')}
   http-request set-var(txn.client) var(txn.digits),length,concat(:,txn.digits) if ${has('from')}
-  ${refuse(403, 'This address may not use the route', `${has('from')} !{ ${optionOf('from', 'txn.client')} -m found }`)}`;
+  ${refuse(403, 'This address may not use the route', `${has('from')} !{ ${optionOf('from', 'txn.client')} -m str 1 }`)}`;
 }
 
 /** Returns the rules of basic authentication. Only digests are compared, which hides the timing. */
