@@ -33,7 +33,7 @@ export const ROUTE_FLAGS = {
  * - `from`: REST is `LENGTH:DIGITS`, the start of an address in hex. The value 1 admits it.
  * - `auth`: REST is the SHA-256 of a valid `USER:PASSWORD` in hex.
  * - `redirect`, `prefix`: the value is the target, or the prefix to strip.
- * - `headers`: the value has the letter of each header that the route sets or removes.
+ * - `headers`: the value has the letter of each header of the route, after {@link REMOVAL} for one to remove.
  * - `header`: REST is such a letter, and the value is that of a header to set.
  * - `owner`: ID is a service's VIP, and REST is `HOST/PREFIX/` in hex, in the spelling of
  *   {@link PATH_FOLDINGS}. The value is the ID of the only route that may serve such a path.
@@ -49,6 +49,8 @@ export const PATH_FOLDINGS = [
   ['[;?#][^/]*', ''],
   ['[. ]*/[/ ]*', '/'],
 ] as const;
+
+export const REMOVAL = '!';
 
 /** Returns the letter of the header at an index of `ROUTE_HEADERS`. */
 export function headerLetter(index: number): string {

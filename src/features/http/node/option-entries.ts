@@ -6,6 +6,7 @@ import {
   headerLetter,
   type MapSubject,
   PATH_FOLDINGS,
+  REMOVAL,
   ROUTE_FLAGS,
 } from '../../../protocol/http-route-map.ts';
 import {
@@ -49,13 +50,16 @@ export function optionEntries(
   const { from = [], redirect, strip, prefix, headers } = route;
   const id = routeId(route);
   const letterOf = (name: string): string => headerLetter(ROUTE_HEADERS.indexOf(name));
+  const letters = Object.entries(headers ?? {}).map(
+    ([name, value]) => (value === '' ? REMOVAL : '') + letterOf(name),
+  );
   const values = Object.entries(headers ?? {}).filter(([, value]) => value !== '');
   return [
     ...Array.from(verdictsOf(from, ingress), ([digits, value]) => entry(id, 'from', digits, value)),
     ...credentialsIn(secret).map((one) => entry(id, 'auth', sha256(one).toUpperCase(), '1')),
     ...(redirect ? [entry(id, 'redirect', '', redirect)] : []),
     ...(strip ? [entry(id, 'prefix', '', prefix)] : []),
-    ...(headers ? [entry(id, 'headers', '', Object.keys(headers).map(letterOf).join(''))] : []),
+    ...(headers ? [entry(id, 'headers', '', letters.join(''))] : []),
     ...values.map(([name, value]) => entry(id, 'header', letterOf(name), value)),
   ];
 }

@@ -14,7 +14,7 @@ import { DENY_BY_DEFAULT_OPTION } from '../../../protocol/options/traffic-rules.
 import { FROM_KEY, ON_KEY } from './convert/convert-ports.ts';
 import type { Section } from './section.ts';
 import type { Problem } from './stack-error.ts';
-import { entryOf, type TreeNode, type TreePath } from './tree.ts';
+import { nearestTo, type TreePath, textOf } from './tree.ts';
 
 const PREFIX = /^x[-_.]we(ft|tf)(?![a-z])[-_.]?/i;
 const SERVICE_KEYS = OPTIONS.service
@@ -76,12 +76,8 @@ function isRefused(path: TreePath): boolean {
 function holdsProtectedRoute(root: Section, path: TreePath): boolean {
   if (path[0] !== 'services') return false;
   const textAt = (steps: TreePath): string => {
-    const node = steps.reduce<TreeNode | undefined>(
-      (outer, key) => entryOf(outer, String(key)),
-      root.node,
-    );
-    const items = node?.kind === 'list' ? node.items : [node];
-    return items.map((item) => (item?.kind === 'scalar' ? item.value : '')).join();
+    const node = nearestTo(root.node, steps);
+    return (node.kind === 'list' ? node.items : [node]).map(textOf).join();
   };
   const text = textAt(path);
   return hasProtectedRoute(text) && text !== textAt([...path.slice(0, 2), HTTP_OPTION.composeKey]);

@@ -11,9 +11,9 @@ export function optionOf(subject: MapSubject, rest = ''): string {
   return `var(txn.options),concat(${subject}:${rest && `,${rest}`}),${LOOKUP}`;
 }
 
-/** Returns the condition that the request's route has a flag. */
-export function has(flag: keyof typeof ROUTE_FLAGS): string {
-  return `{ var(txn.flags) -m sub ${ROUTE_FLAGS[flag]} }`;
+/** Returns the condition that the request's route has any of some flags. */
+export function has(...flags: (keyof typeof ROUTE_FLAGS)[]): string {
+  return `{ var(txn.flags) -m sub ${flags.map((flag) => ROUTE_FLAGS[flag]).join(' ')} }`;
 }
 
 export function isSet(variable: string): string {

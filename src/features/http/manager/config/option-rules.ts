@@ -1,6 +1,6 @@
 // Rules for the options of routes. A route's flags say which apply, and the map has their values.
 
-import { headerLetter, PATH_FOLDINGS } from '../../../../protocol/http-route-map.ts';
+import { headerLetter, PATH_FOLDINGS, REMOVAL } from '../../../../protocol/http-route-map.ts';
 import { ROUTE_HEADERS } from '../../../../protocol/options/route-options.ts';
 import { has, isSet, LOOKUP, lines, optionOf, refuse } from './config-text.ts';
 
@@ -18,9 +18,7 @@ export function spellingRules(): string {
     return `http-request set-var(txn.name) ${host},concat(,txn.folded),hex if ${condition}
   http-request set-var(txn.owner) str(=),concat(,txn.vip,:owner:),concat(,txn.name),${LOOKUP} if ${condition}`;
   });
-  const oddHost = `${has('guarded')} !{ req.fhdr(host) -m reg -i '^([a-z0-9_.-]+|[[][0-9a-f:.]+])(:[0-9]*)?$' }`;
-  return `${refuse(400, 'The host name is invalid', oddHost)}
-  http-request set-var(txn.decoded) path,url_dec if ${has('spelling')}
+  return `http-request set-var(txn.decoded) path,url_dec if ${has('spelling')}
   acl is-odd url -m reg -i '^([^/h]|h[^t]|ht[^t]|htt[^p]|http[^s:]|https[^:])'
   # Backslashes, control characters, overlong UTF-8, and a parameter that hides a slash.
   acl is-odd path -m reg -i '[^!-~]|[\\\\]|%(5c|[01][0-9a-f]|7f|c[01]|e0%[89]|f0%8)|;[^/]*%2f'
@@ -33,8 +31,11 @@ export function spellingRules(): string {
   ${refuse(403, 'The path is another spelling of a protected one', `${isSet('owner')} !{ var(txn.route),field(6,:),strcmp(txn.owner) eq 0 }`)}`;
 }
 
+/** Returns the rules for the host name of a service with a protected route, and for `from`. */
 export function addressRules(): string {
-  return `http-request set-var(txn.digits) src,hex if ${has('from')}
+  const oddHost = `${has('guarded')} !{ req.fhdr(host) -m reg -i '^([a-z0-9_.-]+|[[][0-9a-f:.]+])(:[0-9]*)?$' }`;
+  return `${refuse(400, 'The host name is invalid', oddHost)}
+  http-request set-var(txn.digits) src,hex if ${has('from')}
   http-request set-var(txn.client) var(txn.digits),length,concat(:,txn.digits) if ${has('from')}
   ${refuse(403, 'This address may not use the route', `${has('from')} !{ ${optionOf('from', 'txn.client')} -m str 1 }`)}`;
 }
@@ -62,14 +63,14 @@ export function pathRules(): string {
 
 /** Returns the rules that set the headers in `txn.headers`, also in the proxy's own responses. */
 export function headerRules(): string {
-  const rules = ROUTE_HEADERS.flatMap((name, at) => {
-    const letter = headerLetter(at);
-    const isListed = `{ var(txn.headers) -m sub ${letter} }`;
-    const value = `var(txn.options),concat(header:${letter}),${LOOKUP}`;
-    return [
-      `http-after-response del-header ${name} if ${isListed}`,
-      `http-after-response add-header ${name} %[${value}] if ${isListed} { ${value} -m found }`,
-    ];
+  const isListed = (letter: string): string => `{ var(txn.headers) -m sub ${letter} }`;
+  const settings = ROUTE_HEADERS.map((name, at) => {
+    const value = `var(txn.options),concat(header:${headerLetter(at)}),${LOOKUP}`;
+    return `http-after-response set-header ${name} %[${value}] if ${isListed(headerLetter(at))}`;
   });
-  return lines(rules);
+  const removals = ROUTE_HEADERS.map(
+    (name, at) =>
+      `http-after-response del-header ${name} if ${isListed(REMOVAL + headerLetter(at))}`,
+  );
+  return lines([...settings, `http-after-response allow unless ${isListed(REMOVAL)}`, ...removals]);
 }

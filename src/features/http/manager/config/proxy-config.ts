@@ -39,6 +39,7 @@ const FAILURE_RING_BYTES = 196_608;
 /** Size of a buffer, which must hold all headers of a message. */
 const BUFFER_BYTES = 65_536;
 const HEADERS_MAX = 512;
+const FIRST_ERROR_CLASS = STATUS_CLASSES.indexOf('4xx');
 /** Idle time of a client's connection. A device in front must close first: Cloudflare does at 15 min. */
 const CLIENT_IDLE = '16m';
 
@@ -71,15 +72,16 @@ frontend web
 
   ${routeRules()}
 
-  ${spellingRules()}
   ${addressRules()}
   ${schemeRules()}
-  ${passwordRules()}
-
   ${forwardingRules(trusted.length > 0)}
-  ${pathRules()}
-
   ${backendRules()}
+
+  # Each rule costs time, even if it does not apply.
+  http-request allow unless ${has('spelling', 'auth', 'redirect', 'strip')}
+  ${spellingRules()}
+  ${passwordRules()}
+  ${pathRules()}
 
   ${responseRules()}
 
@@ -193,10 +195,11 @@ function responseRules(): string {
   http-response sc-set-gpt(0,0) sc_get_gpt(0,0),add(txn.ms) if { var(txn.ms) -m int gt 0 }
   # The last condition counts, and "allow" skips the remaining rules.
   ${lines(latencies)}
+  ${lines(classes.slice(0, FIRST_ERROR_CLASS))}
   ${reasonRules()}
   http-after-response set-var-fmt(txn.failure) "%[var(txn.route),field(2,:)] %[bc_src_port] %[var(txn.start)] %[date(0,ms)]" if ${isFailure}
   # The converter is the only way into a ring besides the log, which has one format.
   http-after-response set-var(txn.failure) var(txn.failure),debug(failure,${FAILURE_RING}) if ${isSet('failure')}
-  ${lines(classes)}
+  ${lines(classes.slice(FIRST_ERROR_CLASS))}
   ${headerRules()}`;
 }
