@@ -67,7 +67,7 @@ test('the proxy serves certificates from secrets', {
       responseHeaders: { location: 'https://shop.test/a?b' },
     });
     t.has(await client.get('http://stack.test/'), { status: 200 });
-    await t.rejects(client.certificate('weak.test'), /unrecognized name/);
+    await t.rejects(client.certificate('weak.test'), { code: 'DEPTH_ZERO_SELF_SIGNED_CERT' });
     await worker.shows(/The certificate of weak\.test is not in use; replace it/, 'status');
   });
 
