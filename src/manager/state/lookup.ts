@@ -10,6 +10,7 @@ import type {
   ContentRecord,
   NetworkRecord,
   NodeRecord,
+  SecretRecord,
   ServiceRecord,
   TaskRecord,
 } from './records.ts';
@@ -119,6 +120,11 @@ function resolve<N extends TableName>(view: StateView, lookup: Lookup<N>): Table
     );
   }
   return match;
+}
+
+/** Returns the secret with exactly this name. An ID or a prefix does not match. */
+export function secretNamed(view: StateView, name: string): SecretRecord | undefined {
+  return view.find('secrets', view.get(nameKey('secrets', name)) ?? '');
 }
 
 export function httpNetworkOf(view: StateView): NetworkRecord | undefined {

@@ -10,6 +10,7 @@ import {
   credibleFailure,
   dueAtMs,
   keptUntilMs,
+  STRAGGLER_MS,
 } from './acme-schedule.ts';
 import { usesDns } from './dns-orders.ts';
 import { DATE_CHECK_MS, hostCertificates, needsOrders, proxyNodes } from './host-certificates.ts';
@@ -22,8 +23,6 @@ const CONCURRENT_ORDERS_MAX = 4;
 const BATCH_MS = 250;
 /** Time for the other nodes to learn of a proxy, and for a floating address to find its holder. */
 const SETTLE_MS = 3_000;
-/** Time after which orders go on although some proxy lacks the thumbprint. */
-const STRAGGLER_MS = 30_000;
 /** Pause of an attempt that could not store its result, and thus has no back-off. */
 const UNSTORED_PAUSE_MS = 60_000;
 /** Name of the registration among the attempts. No host has it. */

@@ -27,6 +27,9 @@ const RETRY_AFTER_CHANGE_MS = 120_000;
  */
 const CHANGES_PER_DAY_MAX = { other: 1, none: 3, cluster: 5 } as const;
 
+/** Time after which orders go on although some proxy lacks the thumbprint or a token. */
+export const STRAGGLER_MS = 30_000;
+
 export interface AcmeSettings extends AcmeServer {
   readonly email: string | undefined;
   readonly eabKid: string | undefined;

@@ -5,11 +5,10 @@ import type { StateView } from '../../../manager/state/cluster-state.ts';
 import type { ManagerContext } from '../../../manager/state/manager-context.ts';
 import { TOKENS_MAX } from '../../../protocol/messages/session-schemas.ts';
 import { coversHost, isChallengeRoute } from '../../../protocol/options/http-routes.ts';
+import { STRAGGLER_MS } from './acme-schedule.ts';
 import { proxyNodes, ROUTED_SERVICES } from './host-certificates.ts';
 
 const LOOK_INTERVAL_MS = 250;
-/** Time after which an order goes on although some proxy lacks its token. */
-const STRAGGLER_MS = 30_000;
 
 export function sharesChallenges(view: StateView, host: string): boolean {
   return [...view.select(ROUTED_SERVICES)].some(({ routes }) =>

@@ -3,6 +3,7 @@
 import { deleteContent } from '../../../manager/objects/contents.ts';
 import { deleteService } from '../../../manager/objects/services.ts';
 import type { StateView } from '../../../manager/state/cluster-state.ts';
+import { secretNamed } from '../../../manager/state/lookup.ts';
 import type { ManagerContext } from '../../../manager/state/manager-context.ts';
 import { type Index, subsetOf } from '../../../manager/state/record-indexes.ts';
 import { nameKey } from '../../../manager/state/record-keys.ts';
@@ -41,6 +42,6 @@ export function taskOfJob(view: StateView, job: ServiceRecord): TaskRecord | und
 export function removeJob(draft: Draft, name: string, nowMs: number): void {
   const job = findJob(draft, name);
   if (job !== undefined) deleteService(draft, job, nowMs);
-  const secret = draft.find('secrets', draft.get(nameKey('secrets', name)) ?? '');
+  const secret = secretNamed(draft, name);
   if (secret !== undefined) deleteContent(draft, 'secret', secret);
 }

@@ -2,7 +2,7 @@
 
 import { isTemplate } from '../../../manager/spec/content-spec.ts';
 import type { StateView } from '../../../manager/state/cluster-state.ts';
-import { nameKey } from '../../../manager/state/record-keys.ts';
+import { secretNamed } from '../../../manager/state/lookup.ts';
 
 const FILE_BYTES_MAX = 32_768;
 const QUOTED = /[ \t]*(?:"(?<double>(?:[^"\\]|\\[\s\S])*)"|'(?<single>[^']*)')[ \t]*(?:#.*)?/;
@@ -16,7 +16,7 @@ const STATEMENT = new RegExp(
 
 /** @throws {RangeError} unless the secret exists and has variables. No message quotes its data. */
 export function dnsVariables(view: StateView, secretName: string): Map<string, string> {
-  const secret = view.find('secrets', view.get(nameKey('secrets', secretName)) ?? '');
+  const secret = secretNamed(view, secretName);
   const refusal = (reason: string) => new RangeError(`secret ${secretName} ${reason}`);
   if (secret === undefined) throw refusal('does not exist, expected "weft secret create" first');
   if (isTemplate(secret.spec)) throw refusal('is a template, expected lines NAME=VALUE');

@@ -1,7 +1,7 @@
 // External account binding (RFC 8555 section 7.3.4), with which a CA admits only its customers.
 
 import type { StateView } from '../../../manager/state/cluster-state.ts';
-import { nameKey } from '../../../manager/state/record-keys.ts';
+import { secretNamed } from '../../../manager/state/lookup.ts';
 import { invalid } from '../../../protocol/http/manager-error.ts';
 import type { HttpSettings } from '../../../protocol/messages/http-messages.ts';
 import { NO_SETTING } from '../../../protocol/options/proxy-setting.ts';
@@ -22,7 +22,7 @@ export function bindingOf(
   if (kid === undefined || eabSecret === undefined) {
     throw refusal('expected both --acme-eab-kid and --acme-eab-secret, or neither');
   }
-  const secret = view.find('secrets', view.get(nameKey('secrets', eabSecret)) ?? '');
+  const secret = secretNamed(view, eabSecret);
   if (secret === undefined) throw refusal(`there is no secret ${eabSecret}`);
   const hmacKey = atob(secret.spec.Data).trim();
   if (HMAC_KEY.test(hmacKey)) return { binding: { kid, hmacKey } };

@@ -1,7 +1,7 @@
 // Labels that are meant to protect a route, but would leave it open.
 
 import type { StateView } from '../../../manager/state/cluster-state.ts';
-import { nameKey } from '../../../manager/state/record-keys.ts';
+import { secretNamed } from '../../../manager/state/lookup.ts';
 import { NAMESPACE_LABEL, scopedName } from '../../../protocol/docker/namespace.ts';
 import type { ServiceSpec } from '../../../protocol/docker/service-spec.ts';
 import { invalid } from '../../../protocol/http/manager-error.ts';
@@ -45,5 +45,5 @@ function isSplitOption(view: StateView, { Labels = {} }: ServiceSpec, text: stri
   const [, secret] = /^auth=(.+)$/.exec(text) ?? [];
   if (secret === undefined) return text.startsWith('from=') && hasProtectedRoute(`*:1,${text}`);
   const names = [secret, scopedName(Labels[NAMESPACE_LABEL] ?? '', secret)];
-  return names.some((name) => view.get(nameKey('secrets', name)) !== undefined);
+  return names.some((name) => secretNamed(view, name) !== undefined);
 }

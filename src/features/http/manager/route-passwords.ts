@@ -1,9 +1,8 @@
 import { shortList } from '../../../core/phrases.ts';
 import { isTemplate } from '../../../manager/spec/content-spec.ts';
 import type { StateView } from '../../../manager/state/cluster-state.ts';
+import { secretNamed } from '../../../manager/state/lookup.ts';
 import type { SecretChange } from '../../../manager/state/part-rules.ts';
-import { nameKey } from '../../../manager/state/record-keys.ts';
-import type { SecretRecord } from '../../../manager/state/records.ts';
 import { invalidLabel } from '../../../protocol/http/manager-error.ts';
 import {
   HTTP_OPTION,
@@ -64,8 +63,4 @@ function lockedRoutes(view: StateView): HttpRoute[] {
   return [...view.select(ROUTED_SERVICES)]
     .flatMap(({ routes = [] }) => routes)
     .filter(({ auth }) => auth !== undefined && secretNamed(view, auth) === undefined);
-}
-
-function secretNamed(view: StateView, name: string): SecretRecord | undefined {
-  return view.find('secrets', view.get(nameKey('secrets', name)) ?? '');
 }
