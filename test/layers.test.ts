@@ -205,7 +205,9 @@ test('the picture of the layers has each top folder above those that it may impo
   const topOf = (path: string): string => path.replace(/\/.*/, '');
   const rowOf = (path: string): number =>
     lines.findIndex((line) => line.split(' ').includes(topOf(path)));
-  const folders = readdirSync('src').filter((name) => name !== 'agent-options.ts');
+  const folders = readdirSync('src').filter(
+    (name) => !['agent-options.ts', 'README.md'].includes(name),
+  );
   t.same(
     folders.filter((folder) => rowOf(folder) < 0),
     [],

@@ -3,7 +3,7 @@
  * batched reads through io_uring.
  *
  * This program is not part of `npm run bench`. Its results support an entry under
- * "Rejected optimizations" in docs/internals/decisions.md.
+ * "Rejected optimizations" in src/dataplane/README.md.
  *
  *   gcc -std=gnu2x -O2 -o /tmp/tap-read bench/experiments/tap-read.c
  *   ip netns add weft-tap-read && ip netns exec weft-tap-read /tmp/tap-read; ip netns del weft-tap-read

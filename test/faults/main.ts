@@ -1,5 +1,5 @@
 // Runs the fault runs of `npm test -- --suite faults`, and prints one line per seed.
-// docs/internals/testing.md describes the flags.
+// test/README.md describes the flags.
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { existsSync } from 'node:fs';

@@ -1,5 +1,5 @@
 // Runs the seeds of `npm test -- --suite simulation`, and prints one line for each.
-// docs/internals/testing.md describes the flags.
+// test/README.md describes the flags.
 import { fork } from 'node:child_process';
 import { once } from 'node:events';
 import { mkdirSync, writeFileSync } from 'node:fs';

@@ -1,4 +1,4 @@
-// Runs `npm test -- --suite soak`. docs/internals/testing.md describes the run and its figures.
+// Runs `npm test -- --suite soak`. test/README.md describes the run and its figures.
 import { setTimeout as delay } from 'node:timers/promises';
 import { parseArgs } from 'node:util';
 import { BUSYBOX_IMAGE } from '../support/docker/docker-images.ts';

@@ -1,5 +1,5 @@
-// Compares the states and flags in docs/internals/data-plane.md with the code. A search applies
-// every event to every status that the events before it have produced.
+// Compares the states and flags in src/routing-mesh/connections/README.md with the code. A search
+// applies every event to every status that the events before it have produced.
 import { readFileSync } from 'node:fs';
 import { test } from 'tap';
 import {
@@ -36,7 +36,7 @@ import { TICK_MS } from '../../../src/routing-mesh/connections/ticks.ts';
 import { Flow } from '../../../src/routing-mesh/flow.ts';
 import { addRecord, makeTable, parseKey, replyTo, START_MS, usedSlots } from './records.ts';
 
-const PAGE = readFileSync('docs/internals/data-plane.md', 'utf8');
+const PAGE = readFileSync('src/routing-mesh/connections/README.md', 'utf8');
 const STATES = Object.entries({ NEW, ANSWERED, ESTABLISHED, CLOSED, REFUSED, FORBIDDEN });
 const SEGMENTS = [TCP_SYN, TCP_SYN | TCP_ACK, TCP_ACK, TCP_FIN | TCP_ACK, TCP_RST];
 const REFUSING: FlowJudge = {
