@@ -302,7 +302,7 @@ export const SUITES = {
     repeats: ['e2e/network/packet-path'],
     runs: 'ci',
     stage: 'heavy',
-    variants: [{ PEER_RELEASE: 'da68d87' }],
+    variants: [{ PEER_RELEASE: '0.2.0' }],
   },
   alone: {
     about: 'one short fault run, and false alarms at a distance; nothing runs beside them',

@@ -39,7 +39,7 @@ import {
   importConnections,
   importFlows,
   usedFlowCapacity,
-} from './release-da68d879-tables.ts';
+} from './release-0.2.0-tables.ts';
 
 /** Tables that the packet threads share, and that outlive the agent. */
 export type TableName = 'connections' | 'clients';

@@ -1,6 +1,6 @@
 import type { Scope } from '../core/scope.ts';
 import { tolerateDamage } from '../io/file-error.ts';
-import { LEGACY_GOSSIP_SETTINGS } from '../protocol/release-f6d55af-gossip.ts';
+import { LEGACY_GOSSIP_SETTINGS } from '../protocol/release-0.1.0-gossip.ts';
 import type { AssignmentSet } from '../protocol/session-protocol.ts';
 import { NewestOnly } from './common/newest-only.ts';
 import type { Feature } from './feature.ts';

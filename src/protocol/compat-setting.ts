@@ -3,7 +3,7 @@
 export const COMPAT_VARIABLE = 'WEFT_COMPAT';
 /** Header with the same value, for the listings of the API. */
 export const COMPAT_HEADER = 'Weft-Compat';
-/** The setting's only value. Scripts for f6d55af use it too. */
+/** The setting's only value. Scripts for 0.1.0 use it too. */
 export const COMPAT_RELEASE = 'da68d879';
 
 /** Describes an invalid value of the variable or header `name`. An empty value is no setting. */

@@ -10,7 +10,7 @@ import {
   exportFlows,
   importConnections,
   importFlows,
-} from '../../src/dataplane/release-da68d879-tables.ts';
+} from '../../src/dataplane/release-0.2.0-tables.ts';
 import { openTableFiles } from '../../src/dataplane/table-files.ts';
 import {
   ConnectionRecords,

@@ -1,14 +1,16 @@
 import { execFileSync } from 'node:child_process';
 import { existsSync, readdirSync } from 'node:fs';
 import { join } from 'node:path';
+import { commitOf } from '../../scripts/release-commits.ts';
 import { CHART } from '../../scripts/render-chart.ts';
 import type { Lab } from '../support/lab/lab.ts';
 import { buildImage } from './chart-release.ts';
 import type { KubernetesCluster } from './kubernetes-cluster.ts';
 import { STEP_MS } from './kubernetes-node.ts';
 
-export const RELEASE = '30dc63be';
-const RELEASE_IMAGE = `/var/cache/weft-tests/image-${RELEASE}`;
+export const RELEASE = '0.3.0';
+const COMMIT = commitOf(RELEASE);
+const RELEASE_IMAGE = `/var/cache/weft-tests/image-${COMMIT}`;
 
 /**
  * Unpacks {@link RELEASE} from the history, and gives the nodes its image, which is built once. The
@@ -19,7 +21,7 @@ const RELEASE_IMAGE = `/var/cache/weft-tests/image-${RELEASE}`;
 export async function earlierChart(lab: Lab, cluster: KubernetesCluster): Promise<string> {
   const checkout = join(lab.folder, RELEASE);
   execFileSync('git', ['clone', '--quiet', '--shared', '--no-checkout', '.', checkout]);
-  execFileSync('git', ['-C', checkout, 'checkout', '--quiet', RELEASE]);
+  execFileSync('git', ['-C', checkout, 'checkout', '--quiet', COMMIT]);
   const files = existsSync(RELEASE_IMAGE) ? readdirSync(RELEASE_IMAGE) : [];
   const built = files.find((name) => name.endsWith('.oci.tar'));
   if (built === undefined) execFileSync('npm', ['ci', '--silent'], { cwd: checkout });

@@ -1,5 +1,5 @@
 // The accepted differences between each release and the current program. Three more differences
-// from f6d55af are changes of meaning, which no line of a surface shows:
+// from 0.1.0 are changes of meaning, which no line of a surface shows:
 //
 // - An `UpdateConfig` without `Parallelism` replaces all tasks at once, not one. Docker and later
 //   releases read 0, and a request does not show what its client expects. Stored services keep 1.
@@ -8,7 +8,7 @@
 // - `/metrics` on loopback refuses a browser that asks for a foreign name. Otherwise any web page
 //   could read the metrics through DNS rebinding.
 //
-// The results of script.ts omit two more differences from f6d55af and da68d879. WEFT_COMPAT or its
+// The results of script.ts omit two more differences from 0.1.0 and 0.2.0. WEFT_COMPAT or its
 // header undoes both, as earlier-scripts.test.ts and engine-api.test.ts check:
 //
 // - A wait fails if a new task exits within 5 s, or three times in a row.
@@ -111,7 +111,7 @@ const DIFFERENCES: readonly Difference[] = [
     reason: 'an unset variable, or a port without its source, would admit every client',
   },
   {
-    releases: ['30dc63b'],
+    releases: ['0.3.0'],
     lines: /^script input: own .*label exits 1$/,
     reason: "a label without a prefix is the user's own, as in the earlier releases",
   },

@@ -1,8 +1,8 @@
-// Records what script.ts gets from a release, in `test/fixtures/scripts/COMMIT.txt`:
+// Records what script.ts gets from a release, in `test/fixtures/scripts/RELEASE.txt`:
 //
-//     node test/releases/record-script.ts COMMIT…
+//     node test/releases/record-script.ts RELEASE…
 //
-// Needs root, and each commit's program in `test/fixtures/releases`.
+// Needs root, and each release's program in `test/fixtures/releases`.
 import { writeFileSync } from 'node:fs';
 import { Lab } from '../support/lab/lab.ts';
 import { releaseProgram } from './release.ts';
@@ -10,14 +10,14 @@ import { startSample } from './running-surface.ts';
 import { runScript } from './script.ts';
 import { fixtureOf } from './surface.ts';
 
-const commits = process.argv.slice(2);
-if (commits.length === 0) throw new Error('Cannot record a script: expected a commit');
-for (const commit of commits) {
+const releases = process.argv.slice(2);
+if (releases.length === 0) throw new Error('Cannot record a script: expected a release name');
+for (const release of releases) {
   const lab = new Lab();
   try {
-    const cluster = await startSample(lab, releaseProgram(commit));
-    const lines = new Set(await runScript(cluster, commit, 'recorded'));
-    writeFileSync(fixtureOf(commit, 'scripts'), `${[...lines].join('\n')}\n`);
+    const cluster = await startSample(lab, releaseProgram(release));
+    const lines = new Set(await runScript(cluster, release, 'recorded'));
+    writeFileSync(fixtureOf(release, 'scripts'), `${[...lines].join('\n')}\n`);
   } finally {
     await lab.close();
   }

@@ -1,10 +1,10 @@
-// Records the state directories that a commit's weft writes, together with the objects that its API
-// returns:
+// Records the state directories that a release's weft writes, together with the objects that its
+// API returns:
 //
-//     node test/releases/record-state.ts COMMIT
+//     node test/releases/record-state.ts RELEASE
 //
-// Needs root, and that commit's program in `test/fixtures/releases` (see
-// `scripts/bundle-release.mjs`). Writes `test/fixtures/states/COMMIT.tar.br`. Every later weft
+// Needs root, and that release's program in `test/fixtures/releases` (see
+// `scripts/bundle-release.mjs`). Writes `test/fixtures/states/RELEASE.tar.br`. Every later weft
 // version must be able to open the recorded state.
 import { execFileSync } from 'node:child_process';
 import { cpSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
@@ -25,9 +25,9 @@ const PATHS = [
   ...['weft/addresses', 'weft/address-pools', 'weft/http', 'weft/volumes'],
 ];
 
-const [commit] = process.argv.slice(2);
-if (commit === undefined) throw new Error('Cannot record states: expected a commit');
-const program = releaseProgram(commit);
+const [release] = process.argv.slice(2);
+if (release === undefined) throw new Error('Cannot record states: expected a release name');
+const program = releaseProgram(release);
 const lab = new Lab();
 const target = join(lab.folder, 'states');
 mkdirSync(target);
@@ -58,7 +58,7 @@ try {
   await shared.weft('init', '--ha');
   await fill({ lab, manager: shared, agents: [shared] });
   await keep('etcd', shared);
-  pack(join('test/fixtures/states', `${commit}.tar.br`));
+  pack(join('test/fixtures/states', `${release}.tar.br`));
 } finally {
   for (const cleanup of cleanups) await cleanup();
   await lab.close();

@@ -1,8 +1,8 @@
-// Records the surface of a release in `test/fixtures/surfaces/COMMIT.txt`:
+// Records the surface of a release in `test/fixtures/surfaces/RELEASE.txt`:
 //
-//     node test/releases/record-surface.ts COMMIT
+//     node test/releases/record-surface.ts RELEASE
 //
-// Needs root, and that commit's program in `test/fixtures/releases`.
+// Needs root, and that release's program in `test/fixtures/releases`.
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
@@ -14,9 +14,9 @@ import { commandSurface, fixtureOf } from './surface.ts';
 /** Time in which the nodes gossip and probe each other, which adds fields and metrics. */
 const SETTLE_MS = 15_000;
 
-const [commit] = process.argv.slice(2);
-if (commit === undefined) throw new Error('Cannot record a surface: expected a commit');
-const program = releaseProgram(commit);
+const [release] = process.argv.slice(2);
+if (release === undefined) throw new Error('Cannot record a surface: expected a release name');
+const program = releaseProgram(release);
 const { runProcess } = await import(join(program, '../../dist/src/cli/main.js'));
 
 /** Runs the release's command line in this process, which saves about a hundred starts. */
@@ -35,7 +35,7 @@ try {
   const cluster = await startSample(lab, program);
   await delay(SETTLE_MS);
   const lines = new Set([...commands, ...(await runningSurface(cluster))]);
-  writeFileSync(fixtureOf(commit), `${[...lines].sort().join('\n')}\n`);
+  writeFileSync(fixtureOf(release), `${[...lines].sort().join('\n')}\n`);
 } finally {
   await lab.close();
 }

@@ -1,10 +1,12 @@
-// Records the tables of a release, for earlier-tables.test.ts:
+// Records the tables of a release in `test/fixtures/tables/RELEASE.json.br`, for
+// earlier-tables.test.ts:
 //
-//     node test/releases/record-tables.ts CHECKOUT_OF_THE_RELEASE test/fixtures/tables/NAME.json.br
+//     node test/releases/record-tables.ts RELEASE CHECKOUT_OF_THE_RELEASE
 
 import { existsSync, writeFileSync } from 'node:fs';
 import { resolve } from 'node:path';
 import { brotliCompressSync } from 'node:zlib';
+import { commitOf } from '../../scripts/release-commits.ts';
 import { GATEWAY_MAC, parseIpv4 } from '../../src/core/net/address.ts';
 import { PROTO_ICMP, PROTO_UDP, TCP_ACK, TCP_FIN, TCP_SYN } from '../../src/core/net/packet.ts';
 import { ethernetFrame, type FrameSpec } from '../dataplane/frames.ts';
@@ -143,6 +145,11 @@ async function record(checkout: string): Promise<RecordedTables> {
 }
 
 if (import.meta.main) {
-  const [checkout = '', path = ''] = process.argv.slice(2);
+  const [release, checkout] = process.argv.slice(2);
+  if (release === undefined || checkout === undefined) {
+    throw new Error('Cannot record tables: expected the name of a release, and its checkout');
+  }
+  commitOf(release); // Refuses an unknown name.
+  const path = new URL(`../fixtures/tables/${release}.json.br`, import.meta.url);
   writeFileSync(path, brotliCompressSync(JSON.stringify(await record(checkout))));
 }

@@ -3,6 +3,7 @@ import { existsSync, mkdirSync, mkdtempSync, readFileSync, renameSync, rmSync } 
 import { dirname, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { brotliDecompressSync } from 'node:zlib';
+import { commitOf } from '../../scripts/release-commits.ts';
 
 const FIXTURES = fileURLToPath(new URL('../fixtures', import.meta.url));
 /**
@@ -11,13 +12,13 @@ const FIXTURES = fileURLToPath(new URL('../fixtures', import.meta.url));
  */
 const CACHE = fileURLToPath(new URL('../../node_modules/.cache/weft/releases', import.meta.url));
 
-/** First commit whose state and program are stored as fixtures. */
-export const FIRST_RELEASE = 'f6d55af';
-/** Last commit without volumes, HTTP routes, `exec` and the encryption of all networks. */
-export const SECOND_RELEASE = 'da68d87';
-/** Latest commit whose state and program are stored as fixtures. */
-export const LATEST_RELEASE = '30dc63b';
-/** All commits whose state is stored as a fixture. */
+/** First release whose state and program are stored as fixtures. */
+export const FIRST_RELEASE = '0.1.0';
+/** Last release without volumes, HTTP routes, `exec` and the encryption of all networks. */
+export const SECOND_RELEASE = '0.2.0';
+/** Latest release whose state and program are stored as fixtures. */
+export const LATEST_RELEASE = '0.3.0';
+/** All releases whose state is stored as a fixture. The first three report the version 0.1.0. */
 export const RELEASES: readonly string[] = [FIRST_RELEASE, SECOND_RELEASE, LATEST_RELEASE];
 /** Releases that can run the site of release-site.ts, and encrypt all networks. */
 export const SITE_RELEASES: readonly string[] = RELEASES.slice(2);
@@ -32,16 +33,17 @@ export function unpackFixture(name: string, directory: string): void {
 }
 
 /**
- * Returns the program of an earlier commit, which `scripts/bundle-release.mjs` has stored.
+ * Returns the program of an earlier release, which `scripts/bundle-release.mjs` has stored.
  *
  * @returns the path of its `weft.mjs`
  */
-export function releaseProgram(commit: string): string {
-  const folder = join(CACHE, commit);
+export function releaseProgram(release: string): string {
+  // The commit makes a new folder if a name moves to another program.
+  const folder = join(CACHE, `${release}-${commitOf(release)}`);
   if (!existsSync(folder)) {
     mkdirSync(dirname(folder), { recursive: true });
     const unpacked = mkdtempSync(`${folder}-`);
-    unpackFixture(`releases/${commit}`, unpacked);
+    unpackFixture(`releases/${release}`, unpacked);
     try {
       renameSync(unpacked, folder);
     } catch (error) {

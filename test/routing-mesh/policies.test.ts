@@ -332,7 +332,7 @@ test('a replacement in slow start takes the clients of its slot back step by ste
   t.end();
 });
 
-test('a client table of release da68d879 keeps its clients on their tasks', (t) => {
+test('a client table of release 0.2.0 keeps its clients on their tasks', (t) => {
   // That release wrote this table for the clients 0 to 7, with two backends.
   const recorded = [
     'AWNmdwMBBAEFCQIGAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAADuW',

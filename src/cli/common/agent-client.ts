@@ -30,8 +30,8 @@ import type {
   Task,
 } from './docker-types.ts';
 import type { Filters } from './filters.ts';
-import { isEarlierScript } from './release-da68d879-scripts.ts';
-import { respell } from './release-f6d55af-spelling.ts';
+import { respell } from './release-0.1.0-spelling.ts';
+import { isEarlierScript } from './release-0.2.0-scripts.ts';
 import { parseHostAndPort } from './values.ts';
 import { type Updatable, writeIfSameSpec } from './version-conflicts.ts';
 

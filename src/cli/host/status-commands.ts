@@ -6,7 +6,7 @@ import type { AgentStatus, ManagerCondition } from '../common/api-types.ts';
 import { isExpected } from '../common/cli-error.ts';
 import type { Cli, WeftCommand } from '../common/command.ts';
 import type { SystemVersion } from '../common/docker-types.ts';
-import { isEarlierScript } from '../common/release-da68d879-scripts.ts';
+import { isEarlierScript } from '../common/release-0.2.0-scripts.ts';
 import type { Terminal } from '../common/terminal.ts';
 import { formatOption, SHORT_FORMAT } from '../output/format-flag.ts';
 import { printObjects } from '../output/output.ts';

@@ -5,7 +5,7 @@ import { CANARY_BYPASS, POLICIES, readPolicies } from '../../protocol/options/se
 import { refused } from '../common/cli-error.ts';
 import type { Service, Task } from '../common/docker-types.ts';
 import { assessConvergence, type Convergence } from './convergence.ts';
-import { hasBypassInMessage } from './release-30dc63be-statuses.ts';
+import { hasBypassInMessage } from './release-0.3.0-statuses.ts';
 
 /**
  * Computes the progress of the canary tasks (`upToDate`), and of the old tasks that scaling has

@@ -5,7 +5,7 @@ import type {
 } from '../../protocol/messages/confirmation-messages.ts';
 import { unlessMissing } from '../common/agent-client.ts';
 import { refused } from '../common/cli-error.ts';
-import { readRuleProgress } from './release-30dc63be-confirmation.ts';
+import { readRuleProgress } from './release-0.3.0-confirmation.ts';
 import { STALL_TIMEOUT_MS } from './stall-detector.ts';
 import type { WaitDeps } from './wait-clock.ts';
 

@@ -2,7 +2,7 @@ import { isJob } from '../../protocol/docker/service-spec.ts';
 import type { AgentClient } from '../common/agent-client.ts';
 import { isExpected } from '../common/cli-error.ts';
 import type { Service, Task } from '../common/docker-types.ts';
-import { isEarlierScript } from '../common/release-da68d879-scripts.ts';
+import { isEarlierScript } from '../common/release-0.2.0-scripts.ts';
 import { isSameSpec } from '../common/same-spec.ts';
 import {
   assessCanary,

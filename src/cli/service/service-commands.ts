@@ -8,7 +8,7 @@ import { type Cli, forEachTarget, type WeftCommand, withFound } from '../common/
 import type { Service, ServiceStatus, Task } from '../common/docker-types.ts';
 import { filterOption, toFilters } from '../common/filters.ts';
 import { flag, type Parsed } from '../common/flags.ts';
-import { isEarlierScript } from '../common/release-da68d879-scripts.ts';
+import { isEarlierScript } from '../common/release-0.2.0-scripts.ts';
 import {
   type Column,
   type InspectOptions,

@@ -7,14 +7,14 @@ import { keepsVolumes } from '../../protocol/options/volume-labels.ts';
 import { type AgentClient, REQUESTS_AT_ONCE } from '../common/agent-client.ts';
 import { describeFailure, isExpected, refused } from '../common/cli-error.ts';
 import type { Service } from '../common/docker-types.ts';
-import { isEarlierScript } from '../common/release-da68d879-scripts.ts';
+import { isEarlierScript } from '../common/release-0.2.0-scripts.ts';
 import type { Terminal } from '../common/terminal.ts';
 import type { WaitFlags } from '../common/wait-flags.ts';
 import { ChangeWatch } from './change-progress.ts';
 import { ConvergenceWatch, type WatchTarget } from './convergence-watch.ts';
 import { hasPorts, waitForPorts } from './port-progress.ts';
 import { ProgressDisplay } from './progress-display.ts';
-import { earlierLines, rollbackWarning } from './release-da68d879-results.ts';
+import { earlierLines, rollbackWarning } from './release-0.2.0-results.ts';
 import { runWait, type WaitClock, type WaitDeps } from './wait-clock.ts';
 
 export interface WaitTarget extends WatchTarget {

@@ -1,7 +1,7 @@
 import { NANOSECONDS_PER_MS } from '../../core/durations.ts';
 import { isJob } from '../../protocol/docker/service-spec.ts';
 import type { Service, Task } from '../common/docker-types.ts';
-import { isEarlierScript } from '../common/release-da68d879-scripts.ts';
+import { isEarlierScript } from '../common/release-0.2.0-scripts.ts';
 import type { Terminal } from '../common/terminal.ts';
 import { hasCanary } from './canary-progress.ts';
 import { type Convergence, isRollingBack, type SlotProgress } from './convergence.ts';

@@ -6,7 +6,7 @@ import { isExpected } from '../common/cli-error.ts';
 import type { Service, Task } from '../common/docker-types.ts';
 import { hasCanary } from './canary-progress.ts';
 import { type Convergence, latestExit } from './convergence.ts';
-import { failedTaskInMessage, lacksEngineByError } from './release-30dc63be-statuses.ts';
+import { failedTaskInMessage, lacksEngineByError } from './release-0.3.0-statuses.ts';
 import { parseLogLine } from './service-logs.ts';
 import type { Stall } from './stall-detector.ts';
 

@@ -7,7 +7,7 @@ import { isExpected, refused } from '../common/cli-error.ts';
 import type { DistributionInspect, ServiceSpec, TaskSpec } from '../common/docker-types.ts';
 import { flag, type Parsed } from '../common/flags.ts';
 import { isImageId, normalizeImage, registryOf, withoutDigest } from '../common/image-reference.ts';
-import { isEarlierScript } from '../common/release-da68d879-scripts.ts';
+import { isEarlierScript } from '../common/release-0.2.0-scripts.ts';
 import type { Terminal } from '../common/terminal.ts';
 import { readRegistryAuth } from './registry-auth.ts';
 

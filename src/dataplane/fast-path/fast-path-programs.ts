@@ -17,7 +17,7 @@ import {
 import { close } from '../../io/linux/ffi.ts';
 import { CONNECTION_CAPACITY } from '../../routing-mesh/connections/connection-table.ts';
 import { recordsFormat } from '../capture/capture-memory.ts';
-import { clearOldEntries } from '../release-da68d879-tables.ts';
+import { clearOldEntries } from '../release-0.2.0-tables.ts';
 import { BYTECODE, LAYOUT } from './bpf/bytecode.ts';
 import { recordSlots } from './bpf/record-rings.ts';
 import { EntryMaps, type MapStore, openKept, openMap } from './entry-maps.ts';

@@ -1,6 +1,6 @@
 import { readOwnSysctl } from '../linux/sysctls.ts';
 import { baseChain, block, HEADING, renderTableParts } from './nft-syntax.ts';
-import { renderOldChainRemoval } from './release-da68d879-timeouts.ts';
+import { renderOldChainRemoval } from './release-0.2.0-timeouts.ts';
 
 /**
  * Timeout for half-closed TCP connections in conntrack, in seconds. With the kernel's default of

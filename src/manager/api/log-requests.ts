@@ -24,7 +24,7 @@ import { findService, taskName } from '../state/lookup.ts';
 import type { TaskRecord } from '../state/records.ts';
 import { isFinished, newestFirst, wasDispatched } from '../state/task-states.ts';
 import type { ApiContext } from './api-context.ts';
-import { taskFilterOf } from './release-da68d879-jobs.ts';
+import { taskFilterOf } from './release-0.2.0-jobs.ts';
 import { isFlagSet, parseCount } from './request-query.ts';
 import { hasVersion, isBefore } from './version-routing.ts';
 

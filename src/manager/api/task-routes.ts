@@ -26,7 +26,7 @@ import { JsonCache } from './json-cache.ts';
 import { listResponse, type ObjectSource } from './listings.ts';
 import { logsResponse } from './log-requests.ts';
 import { predefinedAttachments } from './predefined-objects.ts';
-import { taskFilterOf } from './release-da68d879-jobs.ts';
+import { taskFilterOf } from './release-0.2.0-jobs.ts';
 
 /** `_up-to-date` selects the tasks with the current spec, for the docker CLI's progress. */
 const FILTERS = [

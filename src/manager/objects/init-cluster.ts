@@ -12,7 +12,7 @@ import type { GossipSettings } from '../../protocol/gossip-protocol.ts';
 import { invalid, malformed, preconditionFailed } from '../../protocol/http/manager-error.ts';
 import { encryptsEveryNetwork } from '../../protocol/options/encryption-mode.ts';
 import type { CertificateMaker } from '../../protocol/pki/authority.ts';
-import { LEGACY_GOSSIP_SETTINGS } from '../../protocol/release-f6d55af-gossip.ts';
+import { LEGACY_GOSSIP_SETTINGS } from '../../protocol/release-0.1.0-gossip.ts';
 import {
   type ClusterSpec,
   type ClusterSpecRequest,

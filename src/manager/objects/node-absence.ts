@@ -3,7 +3,7 @@
 import type { NodeAbsence } from '../../protocol/docker/docker-api.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import type { AbsenceCause, NodeCause, NodeRecord } from '../state/records.ts';
-import { causeInMessage } from '../state/release-30dc63be-causes.ts';
+import { causeInMessage } from '../state/release-0.3.0-causes.ts';
 
 const ABSENCES: Readonly<Record<AbsenceCause, NodeAbsence>> = {
   restart: 'restarting',

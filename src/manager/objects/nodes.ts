@@ -14,7 +14,7 @@ import { checkReservedLabels } from '../spec/reserved-labels.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import type { PartRules } from '../state/part-rules.ts';
 import type { ClusterRecord, NodeCause, NodeRecord } from '../state/records.ts';
-import { STORED_MESSAGES } from '../state/release-30dc63be-causes.ts';
+import { STORED_MESSAGES } from '../state/release-0.3.0-causes.ts';
 import type { Draft } from '../state/state-writer.ts';
 import { occupiesNode } from '../state/task-states.ts';
 import { exposeGossipKeys } from '../trust/gossip-keys.ts';

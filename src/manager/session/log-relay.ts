@@ -10,7 +10,7 @@ import {
   notFound,
 } from '../../protocol/http/manager-error.ts';
 import { logRecordSchema, logRefusalSchema } from '../../protocol/messages/session-schemas.ts';
-import { NO_SUCH_LOG } from '../../protocol/release-30dc63be-logs.ts';
+import { NO_SUCH_LOG } from '../../protocol/release-0.3.0-logs.ts';
 import type { LogRecord, LogRefusal, LogSessionMessage } from '../../protocol/session-protocol.ts';
 import { newSecret } from '../state/ids.ts';
 import type { NodeRecord } from '../state/records.ts';

@@ -10,7 +10,7 @@ import { heartbeatMsOf } from '../state/cluster.ts';
 import type { ManagerContext } from '../state/manager-context.ts';
 import { CLUSTER_KEY } from '../state/record-keys.ts';
 import type { ReachCause } from '../state/records.ts';
-import { STORED_MESSAGES } from '../state/release-30dc63be-causes.ts';
+import { STORED_MESSAGES } from '../state/release-0.3.0-causes.ts';
 import type { Draft } from '../state/state-writer.ts';
 import { type LivenessTimes, NodeLiveness } from './node-liveness.ts';
 import { type LeaderGossip, REACH_CHECK_MS, ReachWatch } from './reach-watch.ts';

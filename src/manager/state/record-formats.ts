@@ -4,7 +4,7 @@ import { encryptsEveryNetwork } from '../../protocol/options/encryption-mode.ts'
 import { isProtected } from '../../protocol/options/route-options.ts';
 import { CLUSTER_KEY, type TableName, tableOfKey } from './record-keys.ts';
 import type { ServiceRecord } from './records.ts';
-import { fromStored, toStored } from './release-f6d55af-records.ts';
+import { fromStored, toStored } from './release-0.1.0-records.ts';
 
 /** Property with a record's format version. Version 1 has none. */
 const VERSION_FIELD = 'formatVersion';

@@ -2,7 +2,7 @@ import { parseBase64 } from '../../core/base64.ts';
 import type { Random } from '../../core/capabilities.ts';
 import type { GossipKeysAssignment, GossipSettings } from '../../protocol/gossip-protocol.ts';
 import { invalid, notFound, preconditionFailed } from '../../protocol/http/manager-error.ts';
-import { LEGACY_GOSSIP_SETTINGS } from '../../protocol/release-f6d55af-gossip.ts';
+import { LEGACY_GOSSIP_SETTINGS } from '../../protocol/release-0.1.0-gossip.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import type { Notice } from '../state/manager-context.ts';
 import { CLUSTER_KEY, GOSSIP_KEYS_KEY } from '../state/record-keys.ts';

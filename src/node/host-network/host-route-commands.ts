@@ -17,7 +17,7 @@ import {
 } from '../../io/routing/route-changes.ts';
 import type { RouteState, RoutingState } from '../../io/routing/routing-state.ts';
 import { TASK_PORT_SUBNET } from '../forwarding/task-port-address.ts';
-import { ingressInMainTable, OLD_REACH_PRIORITY } from './release-da68d879-routes.ts';
+import { ingressInMainTable, OLD_REACH_PRIORITY } from './release-0.2.0-routes.ts';
 import type { Uplink } from './uplinks.ts';
 
 /** Routing table for replies from a network's gateway address to tasks. Has every network. */

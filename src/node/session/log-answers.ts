@@ -1,7 +1,7 @@
 import type { Log } from '../../core/capabilities.ts';
 import { logUnavailable } from '../../protocol/http/manager-error.ts';
 import { PEER_ROUTES } from '../../protocol/peer-routes.ts';
-import { NO_SUCH_LOG } from '../../protocol/release-30dc63be-logs.ts';
+import { NO_SUCH_LOG } from '../../protocol/release-0.3.0-logs.ts';
 import type { LogRecord, LogRefusal, LogSessionMessage } from '../../protocol/session-protocol.ts';
 import { RuntimeError } from '../../runtime/task-runtime.ts';
 import type { ManagerClient } from './manager-client.ts';

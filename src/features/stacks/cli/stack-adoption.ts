@@ -11,7 +11,7 @@ import { present } from '../compose/present.ts';
 import { compareTexts, type Problem } from '../compose/stack-error.ts';
 import type { StackPlan } from '../compose/stack-plan.ts';
 import { mountsOf } from './normal-mounts.ts';
-import { withOlderDefaults } from './release-f6d55af-stacks.ts';
+import { withOlderDefaults } from './release-0.1.0-stacks.ts';
 import { existingIds, type ObjectIds } from './stack-changes.ts';
 import type { Found } from './stack-checks.ts';
 

@@ -234,7 +234,7 @@ for (const version of HAPROXY_VERSIONS) {
 test('an older configuration serves no route of a protected service', {
   skip: !canMakeLab() && 'needs root',
 }, async (t) => {
-  const config = readFileSync('test/fixtures/haproxy-30dc63b.cfg', 'utf8');
+  const config = readFileSync('test/fixtures/haproxy-0.3.0.cfg', 'utf8');
   const proxy = await LoneProxy.start(t, '3.0', {}, config);
   await proxy.serve(echoServer(), 3000);
   await proxy.route([

@@ -1,4 +1,4 @@
-// Keeps the tasks of a stack that the release f6d55af deployed.
+// Keeps the tasks of a stack that the release 0.1.0 deployed.
 
 import { isSameSpec } from '../../../cli/common/same-spec.ts';
 import { engineTaskSpec } from '../../../protocol/docker/engine-spec.ts';

@@ -1,4 +1,4 @@
-// Finds the routing state that an agent of the release da68d879, or an earlier one, has left.
+// Finds the routing state that an agent of the release 0.2.0, or an earlier one, has left.
 
 import { hostBitsOf } from '../../core/net/cidr.ts';
 import type { Ip } from '../../core/net/ip.ts';

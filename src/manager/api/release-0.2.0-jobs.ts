@@ -6,7 +6,7 @@ import type { TaskRecord } from '../state/records.ts';
 import { isFinished } from '../state/task-states.ts';
 
 /**
- * Returns the test for the tasks that a client sees. One that expects the release da68d879 sees no
+ * Returns the test for the tasks that a client sees. One that expects the release 0.2.0 sees no
  * finished task of a job's earlier runs, because that release deleted them.
  *
  * @throws {ManagerError} INVALID if the header is invalid

@@ -1,4 +1,4 @@
-// Adapts to a manager of the release f6d55af.
+// Adapts to a manager of the release 0.1.0.
 
 /** Part of a service's or a task's spec that holds the health check. */
 interface Spec {

@@ -3,7 +3,7 @@ import { usageError } from './cli-error.ts';
 import type { Terminal } from './terminal.ts';
 
 /**
- * Checks whether the caller asks for the exit codes and listings of the release da68d879.
+ * Checks whether the caller asks for the exit codes and listings of the release 0.2.0.
  *
  * @throws {CliError} if the setting is invalid
  */

@@ -1,4 +1,4 @@
-// The results of a wait in the words of the release da68d879, which scripts search for.
+// The results of a wait in the words of the release 0.2.0, which scripts search for.
 import type { ConvergenceWatch } from './convergence-watch.ts';
 
 /** Returns the lines with which the wait for one of several services ended, unless it failed. */

@@ -1,4 +1,4 @@
-// Leaders up to release 30dc63be give these facts only in the sentences of a status.
+// Leaders up to release 0.3.0 give these facts only in the sentences of a status.
 import type { Task } from '../common/docker-types.ts';
 
 export function failedTaskInMessage(message: string): string | undefined {

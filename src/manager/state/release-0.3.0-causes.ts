@@ -1,6 +1,6 @@
 import type { NodeCause } from './records.ts';
 
-/** Status messages of nodes, by which leaders up to release 30dc63be store and read a cause. */
+/** Status messages of nodes, by which leaders up to release 0.3.0 store and read a cause. */
 export const STORED_MESSAGES: Readonly<Record<NodeCause, string>> = {
   restart: 'agent is restarting',
   silence: 'agent is silent',

@@ -1,5 +1,5 @@
-// Conversions that keep the stored records readable for managers of release f6d55af, which may lead
-// during an upgrade. Release da68d879 stores the same form.
+// Conversions that keep the stored records readable for managers of release 0.1.0, which may lead
+// during an upgrade. Release 0.2.0 stores the same form.
 
 import type { Json } from '../../core/store.ts';
 import type { TableName } from './record-keys.ts';

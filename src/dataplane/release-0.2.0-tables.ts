@@ -1,5 +1,5 @@
-// Reads and writes the flow table of the releases f6d55af and da68d879, and reads the connection
-// table that da68d879 kept beside it. Offsets count bytes.
+// Reads and writes the flow table of the releases 0.1.0 and 0.2.0, and reads the connection
+// table that 0.2.0 kept beside it. Offsets count bytes.
 
 import type { AddressWords } from '../core/net/address-words.ts';
 import { PROTO_TCP, TCP_ACK } from '../core/net/packet.ts';
@@ -179,7 +179,7 @@ export function exportFlows(table: ConnectionTable, capacity: number, key: Uint8
   return file;
 }
 
-/** Empties the entries that the programs of da68d879 use, if this agent cannot replace those. */
+/** Empties the entries that the programs of 0.2.0 use, if this agent cannot replace those. */
 export function clearOldEntries(store: Pick<FdStore, 'take'> | undefined): void {
   const fd = store?.take('bpf map entries, version 1');
   if (fd === undefined) return;

@@ -1,2 +1,0 @@
-/** Message that stands for a log refusal's `isAbsent` on nodes and leaders up to release 30dc63be. */
-export const NO_SUCH_LOG = 'it does not have the log of this task';
