@@ -6,6 +6,7 @@
 
 import { setImmediate } from 'node:timers/promises';
 import { SILENT_LOG } from '../../src/core/capabilities.ts';
+import { packageVersion } from '../../src/io/package-version.ts';
 import { newCertificateRequest } from '../../src/io/pki/node-key.ts';
 import { systemScope } from '../../src/io/system.ts';
 import { digestOfToken } from '../../src/manager/trust/join-tokens.ts';
@@ -44,7 +45,7 @@ async function join(index: number): Promise<void> {
     hostname: `simulated${index + 1}`,
     platform: { architecture: 'x86_64', os: 'linux' },
     resources: { nanoCpus: 64e9, memoryBytes: 2 ** 38 },
-    agentVersion: '0.1.0',
+    agentVersion: packageVersion(),
     runtimes: ['process'],
   };
   const { key, request } = await newCertificateRequest();

@@ -1,5 +1,5 @@
 # Made by `npm run build:chart` from deploy/helm/weft. See docs/guide/kubernetes.md.
-# sha256: 1b14e89fca0c3f9ce61605ccf37b3ad545ce48f19e7a529c46f71fd8f010eee5
+# sha256: a158e85e02857a6c142c4d7be2f6c001781970eb1ba28c6a43f12bb6915c5945
 ---
 apiVersion: apps/v1
 kind: DaemonSet
@@ -9,7 +9,7 @@ metadata:
   labels:
     app.kubernetes.io/name: weft
     app.kubernetes.io/instance: "weft"
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.4.0"
 spec:
   selector:
     matchLabels:
@@ -40,7 +40,7 @@ spec:
         - operator: Exists
       initContainers:
         - name: remove-cni
-          image: "localhost/weft:0.1.0"
+          image: "localhost/weft:0.4.0"
           imagePullPolicy: IfNotPresent
           args:
             - cni
@@ -57,7 +57,7 @@ spec:
             - name: cni-conf
               mountPath: "/etc/cni/net.d"
         - name: remove-network
-          image: "localhost/weft:0.1.0"
+          image: "localhost/weft:0.4.0"
           imagePullPolicy: IfNotPresent
           args: [cleanup, --engine-socket=none]
           securityContext:
@@ -75,7 +75,7 @@ spec:
               readOnly: true
       containers:
         - name: done
-          image: "localhost/weft:0.1.0"
+          image: "localhost/weft:0.4.0"
           imagePullPolicy: IfNotPresent
           command: [sleep, infinity]
       volumes:

@@ -1,5 +1,5 @@
 # Made by `npm run build:chart` from deploy/helm/weft. See docs/guide/kubernetes.md.
-# sha256: 4f8324adadcf65890edacb53ccbf5fdae5c51d2c5f64c3306bbcc2f25570910a
+# sha256: 6c66798721dc7eac9572784dd9bb4b0b44f86e948fb687999886dc1bb38ba67a
 ---
 apiVersion: v1
 kind: ServiceAccount
@@ -48,7 +48,7 @@ metadata:
   labels:
     app.kubernetes.io/name: weft
     app.kubernetes.io/instance: "weft"
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.4.0"
 spec:
   selector:
     matchLabels:
@@ -84,7 +84,7 @@ spec:
         # The container declares no ports. They would be host ports, which the pods of an update
         # cannot share.
         - name: agent
-          image: "localhost/weft:0.1.0"
+          image: "localhost/weft:0.4.0"
           imagePullPolicy: IfNotPresent
           args:
             - agent
@@ -146,7 +146,7 @@ spec:
               mountPath: /etc/weft/join
               readOnly: true
         - name: cni
-          image: "localhost/weft:0.1.0"
+          image: "localhost/weft:0.4.0"
           imagePullPolicy: IfNotPresent
           args:
             - cni

@@ -13,8 +13,8 @@ const COMMIT = commitOf(RELEASE);
 const RELEASE_IMAGE = `/var/cache/weft-tests/image-${COMMIT}`;
 
 /**
- * Unpacks {@link RELEASE} from the history, and gives the nodes its image, which is built once. The
- * current image gets the tag `new`.
+ * Unpacks {@link RELEASE} from the history, and gives the nodes its image, which is built once. Its
+ * tag differs from that of the current image, so each chart selects its own program.
  *
  * @returns the path of the release's chart
  */
@@ -27,9 +27,7 @@ export async function earlierChart(lab: Lab, cluster: KubernetesCluster): Promis
   if (built === undefined) execFileSync('npm', ['ci', '--silent'], { cwd: checkout });
   const image = built ? join(RELEASE_IMAGE, built) : buildImage(RELEASE_IMAGE, checkout);
   for (const node of cluster.nodes) {
-    const images = ['ctr', '--namespace=k8s.io', 'images'];
-    await node.exec([...images, 'tag', 'localhost/weft:0.1.0', 'localhost/weft:new'], STEP_MS);
-    await node.exec([...images, 'import', image], STEP_MS);
+    await node.exec(['ctr', '--namespace=k8s.io', 'images', 'import', image], STEP_MS);
   }
   return join(checkout, CHART);
 }

@@ -18,12 +18,17 @@ export const FIRST_RELEASE = '0.1.0';
 export const SECOND_RELEASE = '0.2.0';
 /** Latest release whose state and program are stored as fixtures. */
 export const LATEST_RELEASE = '0.3.0';
-/** All releases whose state is stored as a fixture. The first three report the version 0.1.0. */
+/** All releases whose state is stored as a fixture. */
 export const RELEASES: readonly string[] = [FIRST_RELEASE, SECOND_RELEASE, LATEST_RELEASE];
 /** Releases that can run the site of release-site.ts, and encrypt all networks. */
 export const SITE_RELEASES: readonly string[] = RELEASES.slice(2);
 /** Time that an agent of a release gets to exit. The first two have no timeout of their own. */
 export const RELEASE_STOP_MS = 5_000;
+
+/** Returns the version that a release's program reports. The first three were named afterwards. */
+export function reportedVersion(release: string): string {
+  return RELEASES.slice(0, 3).includes(release) ? FIRST_RELEASE : release;
+}
 
 /** Unpacks a `.tar.br` file of `test/fixtures` into a directory. */
 export function unpackFixture(name: string, directory: string): void {

@@ -4,12 +4,14 @@
 import { readFile } from 'node:fs/promises';
 import { type Test, test } from 'tap';
 import type { AgentStatus } from '../../../src/cli/common/api-types.ts';
+import { packageVersion } from '../../../src/io/package-version.ts';
 import type { Service, Task } from '../../../src/protocol/docker/docker-api.ts';
 import {
   FIRST_RELEASE,
   RELEASE_STOP_MS,
   RELEASES,
   releaseProgram,
+  reportedVersion,
   SITE_RELEASES,
 } from '../../releases/release.ts';
 import { createFeatures, FeatureProbe } from '../../releases/release-features.ts';
@@ -22,6 +24,7 @@ import {
   startCluster,
   WEFT,
 } from '../../support/lab/cluster.ts';
+import { doctor } from '../../support/lab/doctor-faults.ts';
 import { canMakeLab, Lab, type LabHost } from '../../support/lab/lab.ts';
 import { logOnFailure, setRole } from '../../support/lab/manager-hosts.ts';
 import {
@@ -215,6 +218,19 @@ async function checkMixedCluster(t: Test, cluster: Cluster, release: string): Pr
   await manager.api.json('DELETE', '/configs/filled');
 }
 
+/** Checks that the doctor of an upgraded agent names exactly the hosts that still run the release. */
+async function checkSkew(t: Test, agent: LabAgent, release: string, old: string[]): Promise<void> {
+  const skewOf = async () =>
+    (await doctor(agent)).findings.find(({ code }) => code === 'version-skew');
+  // Gossip needs a moment to spread the version of a restarted agent.
+  const { text = '' } = await eventually(`the doctor finds ${old.length} old nodes`, async () => {
+    const skew = await skewOf();
+    return (skew?.nodes ?? []).join() === old.join() ? { text: skew?.text } : undefined;
+  });
+  const versions = old.length === 0 ? [] : [reportedVersion(release), packageVersion()];
+  t.strictSame(text.match(/\d+\.\d+\.\d+\S*/g) ?? [], versions);
+}
+
 /** Checks a new task with a veth against a task of the earlier release on another host. */
 async function checkOldAndNewTask(t: Test, cluster: Cluster): Promise<void> {
   const { lab, manager } = cluster;
@@ -331,9 +347,15 @@ for (const { release, managers } of RUNS) {
       await t.test('the new manager serves the old command line and old workers', (t) =>
         checkMixedCluster(t, { ...cluster, manager }, release),
       );
+      await t.test('the doctor names the nodes that lack the upgrade', (t) =>
+        checkSkew(t, manager, release, ['host2', 'host3']),
+      );
     }
 
     const [first] = upgraded;
+    if (first !== undefined) {
+      await t.test('the doctor finds one version', (t) => checkSkew(t, first, release, []));
+    }
     if (release === FIRST_RELEASE && managers === 1 && first !== undefined) {
       await t.test('a task of the earlier release talks to a task on the fast path', (t) =>
         checkOldAndNewTask(t, { lab, agents: upgraded, manager: first }),

@@ -10,7 +10,7 @@ import { bracketed } from '../kubernetes-cluster.ts';
 const { lab, cluster, system, release, rolledOut, install, weftPods, weft, inPod, startPod } =
   chartRelease();
 const upgrade = (values: string) =>
-  release('upgrade', 'weft', CHART, '--reset-then-reuse-values', `--set=image.tag=new,${values}`);
+  release('upgrade', 'weft', CHART, '--reset-then-reuse-values', `--set=${values}`);
 const logOf = (pod: string) => system('logs', pod, '--container=agent');
 const podsOn = ({ host }: IsolatedHost) => weftPods(`--field-selector=spec.nodeName=${host.name}`);
 /** Returns the URL of the port that the pod of a node publishes, on that node. */

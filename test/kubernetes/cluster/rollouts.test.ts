@@ -74,7 +74,7 @@ test(`the chart of ${RELEASE} serves a Deployment`, { bail: true }, async () => 
 });
 
 test('helm upgrade loses no request', async (t) => {
-  await upgrade('--set=image.tag=new');
+  await upgrade();
   await until('two pods are left', async () => (await weftPods()).length === 2);
   for (const node of cluster.nodes) {
     const scrape = () => node.exec(['curl', '-fs', '--noproxy', '*', '127.0.0.1:9477/metrics']);
