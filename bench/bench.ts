@@ -37,7 +37,7 @@ const USAGE = `npm run bench -- dataplane|busy|tables|gossip|control|cluster|wor
   --duration SECONDS  cluster: period of service changes, rounded up to whole minutes (600)
   --with-tasks        cluster: each node also runs a task of a service that does not change
   --checkout DIR      cluster: measure the program of another checkout
-  --baseline COMMIT   control, visibility, start, worker: the commit to compare with
+  --baseline COMMIT   control, visibility, start, worker: the commit or release to compare with
   --json              print one line of JSON per row, as soon as the row is measured
   --markdown          print a Markdown table, with the command and the machine
 `;

@@ -2,6 +2,7 @@ import { execFile } from 'node:child_process';
 import { cpSync, existsSync, globSync, mkdirSync, rmSync, symlinkSync } from 'node:fs';
 import { resolve } from 'node:path';
 import { promisify } from 'node:util';
+import { releaseCommits } from '../scripts/release-commits.ts';
 
 const ROOT = new URL('..', import.meta.url).pathname;
 
@@ -16,9 +17,11 @@ export async function buildPackage(): Promise<string> {
 /**
  * Builds a commit of this repository with {@link buildCheckout}, using the installed packages.
  *
+ * @param name - Name of a release, or any name that git has for a commit.
  * @throws {Error} if the repository lacks the commit
  */
-export async function buildCommit(commit: string): Promise<string> {
+export async function buildCommit(name: string): Promise<string> {
+  const commit = releaseCommits().get(name) ?? name;
   const root = `${ROOT}dist/baseline`;
   const archive = `${root}/sources.tar`;
   rmSync(root, { recursive: true, force: true });

@@ -31,7 +31,7 @@ export interface BenchOptions {
    * checkout.
    */
   readonly checkout: string | undefined;
-  /** Commit that the control, visibility and start benchmarks compare the current checkout with. */
+  /** Commit or release that some benchmarks compare the current checkout with. */
   readonly baseline?: string;
   /** Number of packet threads per agent. If absent, each agent chooses the number. */
   readonly packetThreads?: number;
