@@ -15,7 +15,7 @@ const SETTINGS_PAGE = 'weft-agent.yaml';
 
 const ENVIRONMENT = {
   WEFT_HOST: 'Agent socket to connect to, unless --host is given.',
-  WEFT_COMPAT: 'With "da68d879", commands have the exit codes and listings of that release.',
+  WEFT_COMPAT: 'With "0.2.0", commands have the exit codes and listings of that release.',
   WEFT_CONFIG: `Configuration file to read instead of ${CONFIG_PATH_DEFAULT}; "none" reads no file.`,
 };
 const FILES = {

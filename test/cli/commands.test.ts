@@ -589,7 +589,7 @@ test('`status` prints a section for each part of the agent’s status report', a
       'db        10.0.2.0/24   10.0.0.0/8 dev wg0   host access',
     ),
   );
-  const earlier = await weft(agent, ['status'], { env: { WEFT_COMPAT: 'da68d879' } });
+  const earlier = await weft(agent, ['status'], { env: { WEFT_COMPAT: '0.2.0' } });
   t.same(
     earlier.stdout.match(/(?<=^(Paths|Encrypted channels|Members)\n.*\n)\S+/gm),
     [status.paths[0]?.node, status.sessions[0]?.node, NODE_ID],

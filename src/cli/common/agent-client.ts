@@ -3,7 +3,7 @@ import type { HttpRequestOptions, Tunnel } from '../../io/http/http-client.ts';
 import { HttpClient, HttpError } from '../../io/http/http-client.ts';
 import type { HttpAddress } from '../../io/http/http-request.ts';
 import type { Api } from '../../protocol/api-routes.ts';
-import { COMPAT_HEADER, COMPAT_RELEASE } from '../../protocol/compat-setting.ts';
+import { COMPAT_HEADER, COMPAT_WIRE_VALUE } from '../../protocol/compat-setting.ts';
 import type {
   ContentKind,
   ContentSpec,
@@ -79,7 +79,7 @@ export class AgentClient {
   ) {
     this.#http = new HttpClient(address, {
       peerName: 'the weft agent',
-      headers: isEarlierScript({ env }) ? { [COMPAT_HEADER]: COMPAT_RELEASE } : {},
+      headers: isEarlierScript({ env }) ? { [COMPAT_HEADER]: COMPAT_WIRE_VALUE } : {},
       retryTimeoutMs: START_TIMEOUT_MS,
       isStarting: () => isStarting(address, localSocket),
       onWait,

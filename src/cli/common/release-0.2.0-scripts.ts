@@ -1,4 +1,4 @@
-import { COMPAT_RELEASE, COMPAT_VARIABLE, compatProblem } from '../../protocol/compat-setting.ts';
+import { asksForCompat, COMPAT_VARIABLE, compatProblem } from '../../protocol/compat-setting.ts';
 import { usageError } from './cli-error.ts';
 import type { Terminal } from './terminal.ts';
 
@@ -10,5 +10,5 @@ import type { Terminal } from './terminal.ts';
 export function isEarlierScript({ env }: Pick<Terminal, 'env'>): boolean {
   const problem = compatProblem(COMPAT_VARIABLE, env[COMPAT_VARIABLE]);
   if (problem !== undefined) throw usageError(problem);
-  return env[COMPAT_VARIABLE] === COMPAT_RELEASE;
+  return asksForCompat(env[COMPAT_VARIABLE]);
 }

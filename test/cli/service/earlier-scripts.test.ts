@@ -1,9 +1,11 @@
 // Tests WEFT_COMPAT against a real manager, on a test clock. test/releases/script.ts has the cases
 // that do not depend on time.
 import { type Test, test } from 'tap';
-import { weft } from '../fake-agent.ts';
+import { startFakeAgent, weft } from '../fake-agent.ts';
 import { startRealManager } from '../real-manager.ts';
 
+/** Value of the setting in scripts from before the releases had numbers. */
+const FIRST_SPELLING = 'da68d879';
 const CREATE = 'service create --runtime process';
 
 /** Starts a manager whose tasks obey `crash SECONDS [TIMES]`. Those of `true` complete. */
@@ -28,7 +30,7 @@ async function start(t: Test) {
         files: { '-': JSON.stringify({ 'x-weft-runtime': 'process', services }) },
         clock: lab.time,
       });
-  return { lab, runWith, today: runWith(''), earlier: runWith('da68d879') };
+  return { lab, runWith, today: runWith(''), earlier: runWith('0.2.0') };
 }
 
 test('an earlier script neither verifies new tasks nor gives up after three failures', async (t) => {
@@ -75,13 +77,30 @@ test("the header hides a job's earlier runs, but no other history", async (t) =>
       .map(({ JobIteration }) => (JobIteration ? `run ${JobIteration.Index ?? 0}` : 'web'))
       .sort();
   t.strictSame(await runs(''), ['run 0', 'run 1', 'run 2', 'web', 'web']);
-  t.strictSame(await runs('da68d879'), ['run 2', 'web', 'web']);
-  t.match(await (await list('1')).json(), { message: 'Weft-Compat "1": expected da68d879' });
+  t.strictSame(await runs('0.2.0'), ['run 2', 'web', 'web']);
+  t.strictSame(await runs(FIRST_SPELLING), ['run 2', 'web', 'web']);
+  t.match(await (await list('1')).json(), { message: 'Weft-Compat "1": expected 0.2.0' });
+});
+
+test('the variable keeps its first spelling', async (t) => {
+  const { runWith } = await start(t);
+  t.has(await runWith(FIRST_SPELLING)(`${CREATE} crash 3`), { code: 0 });
+});
+
+test('the command line sends the spelling that every agent accepts', async (t) => {
+  for (const WEFT_COMPAT of ['0.2.0', FIRST_SPELLING]) {
+    const sent = new Set<unknown>();
+    const agent = await startFakeAgent(t, { 'GET /services': [] }, ({ headers }) => {
+      sent.add(headers['weft-compat']);
+    });
+    await weft(agent, ['service', 'ls', '--quiet'], { env: { WEFT_COMPAT } });
+    t.strictSame([...sent], [FIRST_SPELLING], WEFT_COMPAT);
+  }
 });
 
 test('an unknown release is refused before any change', async (t) => {
   const { lab, runWith } = await start(t);
-  const stderr = 'Cannot use WEFT_COMPAT "yes": expected da68d879, or no value';
+  const stderr = 'Cannot use WEFT_COMPAT "yes": expected 0.2.0, or no value';
   t.match(await runWith('yes')(`${CREATE} serve`), { code: 1, stderr });
   t.strictSame((await lab.get('/services')).body, []);
 });

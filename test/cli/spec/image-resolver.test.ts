@@ -159,7 +159,7 @@ test('a command that cannot tell whether a tag has moved fails, and changes noth
 });
 
 test("a stack during an outage, and an earlier release's script, keep their images", async (t) => {
-  const env = { WEFT_COMPAT: 'da68d879' };
+  const env = { WEFT_COMPAT: '0.2.0' };
   const kept = { code: 0, image: `app:1@${OLD}`, stderr: `st_a keeps its image app:1@${OLD}` };
   t.match(await deploy(t, STACK, [OFFLINE]), kept);
   t.match(await deploy(t, UPDATE, [DENIED, DENIED], { env }), kept);

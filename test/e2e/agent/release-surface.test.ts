@@ -40,7 +40,7 @@ test('a running cluster has the surface of each release', options, async (t) => 
   });
 
   await t.test('WEFT_COMPAT restores the earlier exit codes and listings', async (t) => {
-    process.env.WEFT_COMPAT = 'da68d879';
+    process.env.WEFT_COMPAT = '0.2.0';
     t.teardown(() => delete process.env.WEFT_COMPAT);
     const results = new Set(await runScript(cluster, SECOND_RELEASE, 'compat'));
     for (const one of COMPAT_RELEASES) {

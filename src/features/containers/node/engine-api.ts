@@ -4,7 +4,7 @@ import { capitalize } from '../../../core/phrases.ts';
 import { type Engine, EngineError, type EngineRequest } from '../../../io/docker/engine.ts';
 import type { FetchHandler } from '../../../io/http/http-server.ts';
 import { compareVersions, withoutVersion } from '../../../manager/api/version-routing.ts';
-import { COMPAT_HEADER, COMPAT_RELEASE } from '../../../protocol/compat-setting.ts';
+import { asksForCompat, COMPAT_HEADER } from '../../../protocol/compat-setting.ts';
 import { TASK_NETWORK_LABEL } from '../../../protocol/options/network-options.ts';
 import { isOurDriver } from '../driver/engine-follower.ts';
 import { maskTaskEvent } from './masked-events.ts';
@@ -173,7 +173,7 @@ async function version(
   return Response.json({
     ...own,
     // Installers check it for the engine's features.
-    Version: headers.get(COMPAT_HEADER) === COMPAT_RELEASE ? own.Version : engineVersion,
+    Version: asksForCompat(headers.get(COMPAT_HEADER)) ? own.Version : engineVersion,
     ApiVersion: apis[0],
     MinAPIVersion: minimums.sort(compareVersions).at(-1),
     Components: [

@@ -106,9 +106,11 @@ test('/version lists the components of both weft and the engine', async (t) => {
   });
   const { Components: _, ...old } = theirs;
   t.match((await get({ 'GET /version': Response.json(old) })).Components[1], { Name: 'Engine' });
-  const { send } = make(weft, { 'GET /version': Response.json(theirs) });
-  const earlier = await send('GET', '/v1.54/version', undefined, { 'weft-compat': 'da68d879' });
-  t.has(await earlier.json(), { Version: ours.Version }, "an earlier client gets weft's version");
+  for (const value of ['0.2.0', 'da68d879']) {
+    const { send } = make(weft, { 'GET /version': Response.json(theirs) });
+    const earlier = await send('GET', '/v1.54/version', undefined, { 'weft-compat': value });
+    t.has(await earlier.json(), { Version: ours.Version }, `${value} gets weft's version`);
+  }
   for (const engine of [NO_ENGINE, AWAY, {}, { 'GET /version': new Response('no') }]) {
     t.same(await get(engine), ours);
   }
