@@ -15,7 +15,7 @@ import { VersionedFile } from '../io/versioned-file.ts';
 import { digestOfToken } from '../manager/trust/join-tokens.ts';
 import { LocalApiError } from '../node/common/local-api-error.ts';
 import { chooseAddresses } from '../node/common/swarm-addresses.ts';
-import { BlockedWayBack } from '../node/session/blocked-way-back.ts';
+import { PortTestFailure } from '../node/session/port-test-failure.ts';
 import { ManagerError } from '../protocol/http/manager-error.ts';
 import { MANAGER_PORT } from '../protocol/manager-port.ts';
 import type { InitState } from '../protocol/messages/host-messages.ts';
@@ -184,7 +184,7 @@ export class AutoJoin {
       this.#scope.log.info({}, success);
       return undefined;
     } catch (error) {
-      if (error instanceof BlockedWayBack) return error.forSettings;
+      if (error instanceof PortTestFailure) return error.forSettings;
       if (error instanceof LocalApiError || error instanceof ManagerError) return error.message;
       // An external etcd may start later, or hold another cluster.
       if (error instanceof StoreError && this.#settings.etcd !== undefined) return error.message;

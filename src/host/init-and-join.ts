@@ -24,7 +24,7 @@ import { HOST_DEVICE } from '../node/host-network/host-interface.ts';
 import { requestJoin } from '../node/session/join-client.ts';
 import type { ManagerClient } from '../node/session/manager-client.ts';
 import { ManagerRequests } from '../node/session/manager-requests.ts';
-import { testWayBack } from '../node/session/way-back-test.ts';
+import { runPortTest } from '../node/session/port-test.ts';
 import type { Swarm } from '../protocol/docker/docker-api.ts';
 import { malformed } from '../protocol/http/manager-error.ts';
 import { MANAGER_PORT } from '../protocol/manager-port.ts';
@@ -133,7 +133,7 @@ export class InitAndJoin {
     });
   }
 
-  /** Tests the way back, and only then creates this host's keys and asks for admission. */
+  /** Runs the port test, and only then creates this host's keys and asks for admission. */
   async #joinThrough(
     client: ManagerClient,
     { JoinToken: token, Availability, SkipPortTest }: JoinClusterRequest,
@@ -144,7 +144,7 @@ export class InitAndJoin {
       const { gossipPort, hostname } = this.#options;
       const { port: managerPort } = splitHostPort(addresses.listenAddress, MANAGER_PORT);
       const host = { ...addressesAt(addresses.underlay), token, gossipPort, managerPort };
-      await testWayBack(client, { ...host, hostname, availability }, this.#deps.log);
+      await runPortTest(client, { ...host, hostname, availability }, this.#deps.log);
     }
     const { key, ...joining } = await this.#joinRequest(addresses);
     const etcdVersions = await ownEtcdVersions();

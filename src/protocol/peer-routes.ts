@@ -20,8 +20,8 @@ import {
   drainProgressSchema,
   joinResponseSchema,
   networkResponseSchema,
+  portTestResponseSchema,
   statusResponseSchema,
-  wayBackResponseSchema,
 } from './messages/session-responses.ts';
 import {
   addressRequestSchema,
@@ -30,9 +30,9 @@ import {
   joinSchema,
   logRefusalSchema,
   networkRequestSchema,
+  portTestSchema,
   reportSchema,
   restartSchema,
-  wayBackSchema,
 } from './messages/session-schemas.ts';
 import { CLAIMANT_HEADER, FEATURES_HEADER, SESSION_HEADER } from './options/version-gates.ts';
 import { clusterSideSchema, inventorySchema, recoveredSideSchema } from './recovery.ts';
@@ -155,14 +155,14 @@ export const EXEC_ROUTES = {
 } as const satisfies PeerRoutes;
 
 /** Routes that a follower serves itself, because only it sees the source address of its client. */
-export const WAY_BACK_ROUTES = {
-  /** Probes of a host that wants to join. */
-  WayBackProbe: {
+export const PORT_TEST_ROUTES = {
+  /** Probes of a host that wants to join. The path has the port test's first name. */
+  PortTestProbe: {
     request: 'POST /weft/v1/way-back',
     caller: 'token',
-    body: wayBackSchema,
+    body: portTestSchema,
     bodyBytesMax: 64 * 1024,
-    output: wayBackResponseSchema,
+    output: portTestResponseSchema,
   },
 } as const satisfies PeerRoutes;
 
@@ -193,7 +193,7 @@ export const UPGRADE_ROUTES = {
 export const PEER_ROUTES = {
   ...LEADER_ROUTES,
   ...EXEC_ROUTES,
-  ...WAY_BACK_ROUTES,
+  ...PORT_TEST_ROUTES,
   ...ELECTION_ROUTES,
   ...UPGRADE_ROUTES,
 };

@@ -33,12 +33,12 @@ export type GenericResource = NonNullable<NodeDescription['genericResources']>[n
 export type JoinRequest = Infer<typeof Schemas.joinSchema>;
 
 /** Request of a host that wants to join, to be probed on its ports. */
-export type WayBackRequest = Infer<typeof Schemas.wayBackSchema>;
+export type PortTestRequest = Infer<typeof Schemas.portTestSchema>;
 
-export type ProbedPort = WayBack['ports'][number];
+export type ProbedPort = PortTestPlan['ports'][number];
 
 /** Address and ports at which a manager probes a host. */
-export type WayBack = Infer<typeof Responses.wayBackResponseSchema>;
+export type PortTestPlan = Infer<typeof Responses.portTestResponseSchema>;
 
 /** Request of a node to renew its certificate. */
 export type CertificateRequest = Infer<typeof Schemas.certificateSchema>;

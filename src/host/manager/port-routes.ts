@@ -11,17 +11,17 @@ import {
   ELECTION_ROUTES,
   LEADER_ROUTES,
   PEER_HEADER,
-  WAY_BACK_ROUTES,
+  PORT_TEST_ROUTES,
 } from '../../protocol/peer-routes.ts';
 import type { NodeIdentity, Peer } from '../../protocol/pki/node-identity.ts';
 import type { RecoveredSide } from '../../protocol/recovery.ts';
 import { matchRoute, type PeerRoutes } from '../../protocol/route.ts';
 import type { LeaderProxy } from './leader-proxy.ts';
-import { type WayBackRouteDeps, wayBackApi } from './way-back-route.ts';
+import { type PortTestRouteDeps, portTestApi } from './port-test-route.ts';
 
-const JOIN_ROUTES: PeerRoutes = { ...WAY_BACK_ROUTES, NodeJoin: LEADER_ROUTES.NodeJoin };
+const JOIN_ROUTES: PeerRoutes = { ...PORT_TEST_ROUTES, NodeJoin: LEADER_ROUTES.NodeJoin };
 
-export interface PortRoutesDeps extends WayBackRouteDeps {
+export interface PortRoutesDeps extends PortTestRouteDeps {
   readonly clusterId: () => string | undefined;
   /** Checks the saved list of managers, which needs no quorum. */
   readonly isEtcdPeer: (nodeId: string) => boolean;
@@ -39,11 +39,11 @@ export interface PortRoutesDeps extends WayBackRouteDeps {
 export class PortRoutes {
   readonly #deps: PortRoutesDeps;
   readonly #election = new Hono<{ Bindings: SessionBindings }>();
-  readonly #wayBack: ReturnType<typeof wayBackApi>;
+  readonly #portTest: ReturnType<typeof portTestApi>;
 
   constructor(deps: PortRoutesDeps) {
     this.#deps = deps;
-    this.#wayBack = wayBackApi(deps);
+    this.#portTest = portTestApi(deps);
     answerErrors(this.#election, deps.log);
     servePeerRoutes(
       this.#election,
@@ -66,8 +66,8 @@ export class PortRoutes {
     if (peer.kind !== 'node' && isIn(JOIN_ROUTES) && (await hasToken(ready.state, request)))
       vouch?.();
     // The leader answers 404 to what an older follower has forwarded, and the host joins untested.
-    if (isIn(WAY_BACK_ROUTES) && !request.headers.has(PEER_HEADER))
-      return await this.#wayBack.fetch(request, { view: ready.state, from });
+    if (isIn(PORT_TEST_ROUTES) && !request.headers.has(PEER_HEADER))
+      return await this.#portTest.fetch(request, { view: ready.state, from });
     return await ready.proxy.session(request, { peer });
   };
 

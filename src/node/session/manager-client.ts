@@ -27,11 +27,11 @@ import type {
   JoinResponse,
   LogRecord,
   LogRefusal,
+  PortTestPlan,
+  PortTestRequest,
   SessionMessage,
   StatusReport,
   StatusResponse,
-  WayBack,
-  WayBackRequest,
 } from '../../protocol/session-protocol.ts';
 
 const RESPONSE_TIMEOUT_MS = 10_000;
@@ -90,8 +90,8 @@ export class ManagerClient {
     return await this.call(PEER_ROUTES.NodeJoin, { body, ...JOIN_TIMEOUTS });
   }
 
-  async wayBack(body: WayBackRequest): Promise<WayBack> {
-    return await this.call(PEER_ROUTES.WayBackProbe, { body, ...JOIN_TIMEOUTS });
+  async portTest(body: PortTestRequest): Promise<PortTestPlan> {
+    return await this.call(PEER_ROUTES.PortTestProbe, { body, ...JOIN_TIMEOUTS });
   }
 
   /** Sends the status report, which also serves as the node's heartbeat. */

@@ -26,7 +26,7 @@ export const joinResponseSchema = lazyObject(() => ({
   gossipKeys: gossipKeysSchema.exactOptional(),
 }));
 
-export const wayBackResponseSchema = lazyObject(() => ({
+export const portTestResponseSchema = lazyObject(() => ({
   /** Source address of the host's connection, as the manager sees it. */
   source: text,
   address: text,

@@ -168,7 +168,7 @@ export const joinSchema = lazyObject(() => ({
   etcdVersions: etcdVersionsSchema.exactOptional(),
 }));
 
-export const wayBackSchema = lazyObject(() => ({
+export const portTestSchema = lazyObject(() => ({
   token,
   /** Tells a reinstalled host from a second one behind the same address. */
   hostname: text(255).exactOptional(),

@@ -2,7 +2,7 @@ import { formatIp, parseIp } from '../../core/net/ip.ts';
 import { specialRangeOf } from '../../ipam/address-range.ts';
 import type { NodeRole } from '../../protocol/docker/docker-api.ts';
 import { invalid } from '../../protocol/http/manager-error.ts';
-import type { ProbedPort, WayBack, WayBackRequest } from '../../protocol/session-protocol.ts';
+import type { PortTestPlan, PortTestRequest, ProbedPort } from '../../protocol/session-protocol.ts';
 import { requireUsableAddress } from '../objects/nodes.ts';
 import { clusterOf } from '../state/cluster.ts';
 import type { StateView } from '../state/cluster-state.ts';
@@ -14,12 +14,12 @@ import type { StateView } from '../state/cluster-state.ts';
  * @param from - Source address of the request's connection.
  * @throws {ManagerError} INVALID or PRECONDITION for an address that the host cannot advertise
  */
-export function planWayBack(
+export function planPortTest(
   view: StateView,
-  request: WayBackRequest,
+  request: PortTestRequest,
   role: NodeRole,
   from: string,
-): WayBack {
+): PortTestPlan {
   const cluster = clusterOf(view);
   const advertised = formatIp(requireUsableAddress(view, request.advertiseAddress, request));
   // A dual-stack listener shows an IPv4 client as an IPv4-mapped address.

@@ -1,11 +1,11 @@
 import { type Test, test } from 'tap';
-import { wayBackApi } from '../../../src/host/manager/way-back-route.ts';
+import { portTestApi } from '../../../src/host/manager/port-test-route.ts';
 import { HttpError } from '../../../src/io/http/http-client.ts';
 import { ProbeListener, ProbeSender, probedPortName } from '../../../src/io/port-probes.ts';
 import { systemLog } from '../../../src/io/system.ts';
-import { type Blockage, blockedPorts } from '../../../src/node/session/blocked-way-back.ts';
-import { type JoiningHost, testWayBack } from '../../../src/node/session/way-back-test.ts';
-import type { ProbedPort, WayBack } from '../../../src/protocol/session-protocol.ts';
+import { type JoiningHost, runPortTest } from '../../../src/node/session/port-test.ts';
+import { type Blockage, blockedPorts } from '../../../src/node/session/port-test-failure.ts';
+import type { PortTestPlan, ProbedPort } from '../../../src/protocol/session-protocol.ts';
 import { FakeAgent } from '../../support/manager/manager-agent.ts';
 import { ManagerLab } from '../../support/manager/manager-lab.ts';
 import { reservePort } from '../../support/unique.ts';
@@ -38,7 +38,7 @@ async function startManager(t: Test) {
     });
     const init = { method: 'POST', body };
     const request = new Request('https://manager/weft/v1/way-back', init);
-    const response = await wayBackApi({ log, nodeId, sender: { send } }).fetch(request, {
+    const response = await portTestApi({ log, nodeId, sender: { send } }).fetch(request, {
       view: state,
       from,
     });
@@ -49,8 +49,8 @@ async function startManager(t: Test) {
 
 test('a manager probes the missing ports of the role, from its own address', async (t) => {
   const { lab, own, sent, ask } = await startManager(t);
-  const way = await ask('::ffff:203.0.113.10', { probe: undefined });
-  t.match(way, { status: 200, source: '203.0.113.10', address: '203.0.113.12' });
+  const plan = await ask('::ffff:203.0.113.10', { probe: undefined });
+  t.match(plan, { status: 200, source: '203.0.113.10', address: '203.0.113.12' });
   t.same(sent, [], 'the first request only names the ports');
   await ask('203.0.113.12');
   t.same(
@@ -105,13 +105,13 @@ const JOIN = { advertiseAddress: LOOPBACK } as JoiningHost;
 test('a host behind NAT must connect from its advertised address', async (t) => {
   const join = { ...JOIN, localAddress: '192.168.70.2' };
   const from = (source: string) => {
-    const way: WayBack = { source, address: '203.0.113.21', ports: [] };
-    return { manager: LOOPBACK, wayBack: async () => way };
+    const plan: PortTestPlan = { source, address: '203.0.113.21', ports: [] };
+    return { manager: LOOPBACK, portTest: async () => plan };
   };
-  await t.resolves(testWayBack(from('203.0.113.21'), join, log));
-  await t.resolves(testWayBack(from('203.0.113.20'), JOIN, log), 'a host without NAT need not');
+  await t.resolves(runPortTest(from('203.0.113.21'), join, log));
+  await t.resolves(runPortTest(from('203.0.113.20'), JOIN, log), 'a host without NAT need not');
   await t.rejects(
-    testWayBack(from('203.0.113.20'), join, log),
+    runPortTest(from('203.0.113.20'), join, log),
     /saw this host as 203\.0\.113\.20, expected its advertised address 203\.0\.113\.21/,
   );
 });
@@ -122,14 +122,14 @@ test('a host asks again for a lost probe, and skips a port that is in use', asyn
   t.teardown(() => Promise.all([holder.close(), sender.close()]));
   await holder.listen(LOOPBACK, taken);
   const asked: (readonly string[])[] = [];
-  const way: WayBack = { source: LOOPBACK, address: LOOPBACK, ports: [taken, tcp, udp] };
-  const wayBack = async ({ probe }: { probe?: { nonce: string; missing: readonly string[] } }) => {
-    if (probe === undefined) return way;
+  const plan: PortTestPlan = { source: LOOPBACK, address: LOOPBACK, ports: [taken, tcp, udp] };
+  const portTest = async ({ probe }: { probe?: { nonce: string; missing: readonly string[] } }) => {
+    if (probe === undefined) return plan;
     asked.push(probe.missing);
     await sender.send(LOOPBACK, asked.length === 1 ? [tcp] : [udp], probe.nonce);
-    return way;
+    return plan;
   };
-  await testWayBack({ manager: LOOPBACK, wayBack }, JOIN, log);
+  await runPortTest({ manager: LOOPBACK, portTest }, JOIN, log);
   t.same(asked[0], [tcp, udp].map(probedPortName));
   t.ok(asked[1]?.includes(probedPortName(udp)));
   for (const port of [tcp, udp]) await t.resolves(holder.listen(LOOPBACK, port), 'it is free');
@@ -138,10 +138,10 @@ test('a host asks again for a lost probe, and skips a port that is in use', asyn
 test('a host joins an older manager untested, but not one that fails', async (t) => {
   const answering = (status: number) => ({
     manager: LOOPBACK,
-    wayBack: () => Promise.reject(new HttpError({ code: 'STATUS', status }, 'no')),
+    portTest: () => Promise.reject(new HttpError({ code: 'STATUS', status }, 'no')),
   });
-  await t.resolves(testWayBack(answering(404), JOIN, log));
-  await t.rejects(testWayBack(answering(503), JOIN, log));
+  await t.resolves(runPortTest(answering(404), JOIN, log));
+  await t.rejects(runPortTest(answering(503), JOIN, log));
 });
 
 test('a refusal names the flags or the ports', async (t) => {

@@ -2,13 +2,13 @@ import { isSameFamily } from '../../core/net/cidr.ts';
 import { formatHostPort, isIpv6, parseIp } from '../../core/net/ip.ts';
 import { shellCommand } from '../../core/shell-words.ts';
 import { MANAGER_PORT } from '../../protocol/manager-port.ts';
-import type { JoinRequest, WayBack } from '../../protocol/session-protocol.ts';
+import type { JoinRequest, PortTestPlan } from '../../protocol/session-protocol.ts';
 import { LocalApiError } from '../common/local-api-error.ts';
 
 const OUTGOING_ONLY =
   'If this host has outgoing connections only, join over WireGuard (see guide/sites.md in the manual)';
 
-export interface Blockage extends Pick<WayBack, 'source' | 'address'> {
+export interface Blockage extends Pick<PortTestPlan, 'source' | 'address'> {
   /** Manager that sent the probes, as the operator named it. */
   readonly manager: string;
   readonly join: Pick<JoinRequest, 'token' | 'managerPort' | 'availability'>;
@@ -21,7 +21,7 @@ export interface Blockage extends Pick<WayBack, 'source' | 'address'> {
 }
 
 /** Refusal of a join whose node would not exchange traffic. The message may have the token. */
-export class BlockedWayBack extends LocalApiError {
+export class PortTestFailure extends LocalApiError {
   /** The message for a join by the agent's settings: one line, without the token. */
   readonly forSettings: string;
 
@@ -31,7 +31,7 @@ export class BlockedWayBack extends LocalApiError {
   }
 }
 
-export function blockedPorts(blockage: Blockage): BlockedWayBack {
+export function blockedPorts(blockage: Blockage): PortTestFailure {
   const flags = betterFlags(blockage);
   const { token, availability } = blockage.join;
   const command = shellCommand([
@@ -41,14 +41,14 @@ export function blockedPorts(blockage: Blockage): BlockedWayBack {
     blockage.manager,
   ]);
   const settings = flags.map(([name, value]) => `"${name}: ${value}"`).join(' and ');
-  return new BlockedWayBack(
+  return new PortTestFailure(
     explain(blockage, `run:\n    ${command}`, 'add --skip-port-test'),
     explain(blockage, `set ${settings}, and restart the agent`, 'set "skip-port-test: true"'),
   );
 }
 
-export function otherSource({ source, address }: WayBack): BlockedWayBack {
-  return new BlockedWayBack([
+export function otherSource({ source, address }: PortTestPlan): PortTestFailure {
+  return new PortTestFailure([
     `the manager saw this host as ${source}, expected its advertised address ${address}`,
     `Let the router send this host's packets from ${address}. In the manager's own site, join by the manager's local address`,
     'If a proxy in front of the manager changes the source, use skip-port-test',
@@ -56,8 +56,8 @@ export function otherSource({ source, address }: WayBack): BlockedWayBack {
 }
 
 /** @param called - Address or name at which this host has reached the manager. */
-export function hiddenManager(advertised: string, called: string): BlockedWayBack {
-  return new BlockedWayBack([
+export function hiddenManager(advertised: string, called: string): PortTestFailure {
+  return new PortTestFailure([
     `the manager advertises ${advertised}, where this host cannot reach its gossip port`,
     `If ${called} is its outer address, restart the agent of each node there with --advertise-addr OUTER --listen-addr LOCAL (see guide/sites.md in the manual)`,
     'To join before the ports are open, use skip-port-test',
