@@ -483,10 +483,10 @@ export type SessionMessage =
   | { readonly kind: 'superseded'; readonly sequence: number }
   /** The node was removed. The agent must stop all tasks and forget the cluster. */
   | { readonly kind: 'removed'; readonly sequence: number }
-  | ((LogSessionMessage | FeatureMessage | RollCallMessage) & { readonly sequence: number });
+  | ((LogSessionMessage | FeatureMessage | LivenessCheckMessage) & { readonly sequence: number });
 
 /** The leader's request for a report with this number, because another host claims the node. */
-export interface RollCallMessage {
+export interface LivenessCheckMessage {
   readonly kind: 'rollCall';
   readonly number: number;
 }

@@ -7,7 +7,7 @@ import type { NodeRecord } from '../state/records.ts';
 import type { ProbeHost } from './node-monitor.ts';
 
 /** Timeout for the holder of a session to answer. Only a host that vanished uses it up. */
-const ROLL_CALL_MS = 2_000;
+const LIVENESS_CHECK_MS = 2_000;
 /** Time for which a silent clone stays listed. A clone reports at least every 8 s. */
 const LISTED_MS = 30_000;
 const EXPIRY_CHECK_MS = 5_000;
@@ -18,13 +18,13 @@ export interface CloneGuardContext extends ManagerContext {
   readonly probeHost: ProbeHost;
   /** Checks that a node's agent sends heartbeats, and has not announced its exit. */
   readonly isPresent: (nodeId: string) => boolean;
-  readonly callRoll: (nodeId: string, number: number) => void;
+  readonly checkLiveness: (nodeId: string, number: number) => void;
 }
 
 interface Holder {
   readonly claimant: Claimant;
-  /** Functions that end the open roll calls, by number. BOUNDED by the open requests. */
-  readonly calls: Map<number, (hasAnswered: boolean) => void>;
+  /** Functions that end the open liveness checks, by number. BOUNDED by the open requests. */
+  readonly checks: Map<number, (hasAnswered: boolean) => void>;
 }
 
 /**
@@ -39,7 +39,7 @@ export class CloneGuard {
   /** Times of the clones' last requests, by node ID and name. BOUNDED by {@link CLONES_MAX} each. */
   readonly #clones = new Map<string, Map<string, number>>();
   readonly #storing: Loop;
-  #lastCall = 0;
+  #lastCheck = 0;
 
   /** Takes over the clones that the previous leader has listed. */
   constructor(context: CloneGuardContext) {
@@ -54,7 +54,7 @@ export class CloneGuard {
 
   opened(nodeId: string, claimant: Claimant | undefined): void {
     if (claimant === undefined) return;
-    this.#holders.set(nodeId, { claimant, calls: new Map() });
+    this.#holders.set(nodeId, { claimant, checks: new Map() });
     // A clone at this address has replaced the original, or joined anew, possibly under a new name.
     const suffix = nameOf({ ...claimant, hostname: '' });
     for (const clones of this.#clones.values()) {
@@ -66,13 +66,13 @@ export class CloneGuard {
   }
 
   ended(nodeId: string): void {
-    for (const end of this.#holders.get(nodeId)?.calls.values() ?? []) end(false);
+    for (const end of this.#holders.get(nodeId)?.checks.values() ?? []) end(false);
     this.#holders.delete(nodeId);
   }
 
   /** Takes a report's number. A report without it may be the last of an agent that has ended. */
   answered(nodeId: string, answer: number): void {
-    for (const [number, end] of this.#holders.get(nodeId)?.calls ?? []) {
+    for (const [number, end] of this.#holders.get(nodeId)?.checks ?? []) {
       if (number <= answer) end(true);
     }
   }
@@ -96,7 +96,7 @@ export class CloneGuard {
     const isElsewhere = claimant.address !== node.advertiseAddress;
     const isHostUp = isElsewhere && probeHost(node.advertiseAddress, node.gossipPort);
     const conflict = `This host, ${nameOf(claimant)}, has the identity of ${nameOf(holder.claimant)}`;
-    if (await this.#callRoll(node.id, holder)) {
+    if (await this.#checkLiveness(node.id, holder)) {
       this.list(node, claimant);
       const detail = { code: 'MISMATCH', kind: 'node', field: 'host' } as const;
       throw new ManagerError(detail, `${conflict}, whose agent was running`);
@@ -121,15 +121,15 @@ export class CloneGuard {
     this.#clones.set(nodeId, clones.set(refused, this.#context.clock.nowMs()));
   }
 
-  async #callRoll(nodeId: string, { calls }: Holder): Promise<boolean> {
+  async #checkLiveness(nodeId: string, { checks }: Holder): Promise<boolean> {
     const { promise, resolve } = Promise.withResolvers<boolean>();
-    const number = ++this.#lastCall;
-    calls.set(number, resolve);
-    const cancel = this.#context.scope.after(ROLL_CALL_MS, () => resolve(false));
-    this.#context.callRoll(nodeId, number);
+    const number = ++this.#lastCheck;
+    checks.set(number, resolve);
+    const cancel = this.#context.scope.after(LIVENESS_CHECK_MS, () => resolve(false));
+    this.#context.checkLiveness(nodeId, number);
     const hasAnswered = await promise;
     cancel();
-    calls.delete(number);
+    checks.delete(number);
     return hasAnswered;
   }
 

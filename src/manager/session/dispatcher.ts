@@ -83,7 +83,7 @@ export class Dispatcher {
     this.clones = new CloneGuard({
       ...context,
       isPresent: (nodeId) => this.#monitor.liveness.verdictOf(nodeId) === 'present',
-      callRoll: (nodeId, number) =>
+      checkLiveness: (nodeId, number) =>
         this.#sessions.get(nodeId)?.request({ kind: 'rollCall', number }),
     });
     this.#reports = new WriteBatcher((reports) =>

@@ -6,8 +6,8 @@ import {
 } from '../../protocol/assignment-changes.ts';
 import type {
   FeatureMessage,
+  LivenessCheckMessage,
   LogSessionMessage,
-  RollCallMessage,
   SessionMessage,
   StatusReport,
 } from '../../protocol/session-protocol.ts';
@@ -107,7 +107,7 @@ export class Session {
   }
 
   /** Returns false if the session has ended or its queue is full. */
-  request(message: LogSessionMessage | FeatureMessage | RollCallMessage): boolean {
+  request(message: LogSessionMessage | FeatureMessage | LivenessCheckMessage): boolean {
     if ((this.#controller?.desiredSize ?? -Infinity) <= -REQUESTS_MAX) return false;
     this.#send(message);
     return true;

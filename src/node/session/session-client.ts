@@ -120,8 +120,8 @@ export class SessionClient {
   /** Statuses since the last report. BOUNDED by the tasks of this node. */
   readonly #changed = new Map<string, TaskStatusReport>();
   #full = true;
-  /** Number of the last roll call on the current connection. */
-  #rollCall: number | undefined;
+  /** Number of the last liveness check on the current connection. */
+  #livenessCheck: number | undefined;
   /** True if a change other than a task status must be reported to the leader soon. */
   #hasPendingChanges = false;
   #hasNewDescription = false;
@@ -322,7 +322,7 @@ export class SessionClient {
       this.#connected = client;
       this.#refusal = undefined;
       this.#full = true;
-      this.#rollCall = undefined;
+      this.#livenessCheck = undefined;
       this.#deps.claim?.release();
       this.#deps.events.connected(manager);
       this.#reportIn(0);
@@ -344,7 +344,7 @@ export class SessionClient {
         this.#deps.events.removed();
         return 'removed';
       case 'rollCall':
-        this.#rollCall = message.number;
+        this.#livenessCheck = message.number;
         this.stateChanged();
         return undefined;
       case 'superseded':
@@ -471,7 +471,7 @@ export class SessionClient {
       const response = await client.report({
         ...this.#onLeaderClock(tasks),
         ...(managerState !== undefined && { managerState }),
-        ...(this.#rollCall !== undefined && { rollCall: this.#rollCall }),
+        ...(this.#livenessCheck !== undefined && { rollCall: this.#livenessCheck }),
         portConflicts: this.#deps.portConflicts(),
         gossipKeys: this.#deps.gossipKeys(),
         ...(this.#deps.revision && { rules: this.#deps.revision() }),

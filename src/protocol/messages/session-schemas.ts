@@ -306,7 +306,7 @@ export const reportSchema = lazyObject(() => ({
   tasks: z.array(taskStatusSchema).max(TASKS_MAX),
   /** ID of the session, and the report's number in it. Older agents omit the field. */
   order: z.object({ sessionId: z.string().max(64), number: z.int() }).exactOptional(),
-  /** Number of the session's last `rollCall` message, if any. */
+  /** Number of the session's last liveness check, if any. */
   rollCall: z.int().exactOptional(),
   /** Older agents omit the field. */
   managerState: z.enum(MANAGER_STATES).exactOptional(),

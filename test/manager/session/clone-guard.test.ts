@@ -72,7 +72,7 @@ test('the late report of a dead agent does not refuse its successor', async (t) 
   const status = agent.connect(OTHER);
   await settle();
   await agent.report([]);
-  agent.kill(); // The roll call has reset the connection.
+  agent.kill(); // The liveness check has reset the connection.
   t.equal(await status, 200);
 });
 

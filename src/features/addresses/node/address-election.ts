@@ -24,7 +24,7 @@ const DEFEND_TICKS = 40;
 const RECOVERY_TICKS = RECOVERY_MS / TICK_MS;
 /** Maximum number of nodes to suspect of an unseen hold. A holder is one of the first live nodes. */
 const SUSPECTS_MAX = 8;
-/** Maximum number of workers among the witnesses of a roll call. */
+/** Maximum number of workers among the witnesses of a reachability check. */
 const WORKER_WITNESSES_MAX = 7;
 
 export type ReleaseReason =
@@ -197,7 +197,7 @@ export class AddressElection {
   /** Counts the reachable nodes again after a sign of change, if this node plays a part. */
   recount(): void {
     if (this.offers.addresses.some((address) => this.#isInvolved(address))) {
-      this.liveness.callRoll();
+      this.liveness.checkReach();
     }
   }
 
@@ -215,14 +215,14 @@ export class AddressElection {
     const partners = new Set<string>();
     for (const [address, seat] of this.#seats) {
       if (!this.#isInvolved(address)) continue;
-      if (this.liveness.reach === 'isolated') this.liveness.callRoll();
+      if (this.liveness.reach === 'isolated') this.liveness.checkReach();
       for (const node of this.#partners(address)) partners.add(node);
       // A successor's announcement can arrive before its claim, and before the assignment.
       if (seat.term !== undefined && this.#now - seat.contestedAt === QUIET_TICKS + 1) {
         this.#reportUnlessClaimed(address);
       }
       if (seat.term === undefined) {
-        if (seat.waitingSince !== undefined) this.liveness.callRoll();
+        if (seat.waitingSince !== undefined) this.liveness.checkReach();
       } else if (this.liveness.reach !== 'managers') {
         if (this.#now - seat.announcedAt >= REFRESH_TICKS) this.#frames.announce(address);
       }

@@ -9,10 +9,10 @@ const LATE_CHECKS = 2;
 const FAILED_CHECKS = 5;
 /** Maximum number of unanswered checks of a peer that counts as reachable. */
 const REACHABLE_CHECKS = 2;
-/** Length of a roll call in ticks. A roll call outlasts {@link FAILED_CHECKS}. */
-const ROLL_CALL_TICKS = 8;
-/** Number of ticks after which the answers to a roll call count. */
-const ROLL_CALL_WAIT_TICKS = 2;
+/** Length of a reachability check in ticks. It outlasts {@link FAILED_CHECKS}. */
+const REACH_CHECK_TICKS = 8;
+/** Number of ticks after which the answers to a reachability check count. */
+const REACH_CHECK_WAIT_TICKS = 2;
 export const NONCE_BYTES = 8;
 
 /**
@@ -23,7 +23,7 @@ export const NONCE_BYTES = 8;
  */
 export type Reach = 'managers' | 'peers' | 'isolated';
 
-/** Nodes that a roll call asks. The lists may include this node. */
+/** Nodes that a reachability check asks. The lists may include this node. */
 export interface Witnesses {
   readonly managers: readonly string[];
   readonly workers: readonly string[];
@@ -45,7 +45,8 @@ interface Peer {
 
 /**
  * Failure detector for the few peers that matter to this node's floating addresses. After a sign of
- * trouble, a roll call among witnesses tells the failure of a peer from this node's own isolation.
+ * trouble, a reachability check among witnesses tells the failure of a peer from this node's own
+ * isolation.
  */
 export class PeerLiveness {
   readonly #random: Random;
@@ -54,18 +55,19 @@ export class PeerLiveness {
   #peers = new Map<string, Peer>();
   #witnesses: Witnesses = { managers: [], workers: [] };
   /**
-   * Witnesses that failed while this node reached enough others. Roll calls do not count them, so
-   * the last of several nodes that fail in turn is not isolated. The set is BOUNDED by the witnesses.
+   * Witnesses that failed while this node reached enough others. Reachability checks do not count
+   * them, so the last of several nodes that fail in turn is not isolated. The set is BOUNDED by the
+   * witnesses.
    */
   #excused = new Set<string>();
   #reach: Reach = 'isolated';
   /**
    * Whole ticks in the round trip to the farthest witness. They lengthen all timeouts alike, so that
-   * a roll call still ends before a peer counts as failed.
+   * a reachability check still ends before a peer counts as failed.
    */
   #distanceTicks = 0;
-  /** Ticks since the start of the current roll call, and until its end. */
-  #rollCall: { age: number; left: number } | undefined;
+  /** Ticks since the start of the current reachability check, and until its end. */
+  #reachCheck: { age: number; left: number } | undefined;
 
   constructor(random: Random, self: string) {
     this.#random = random;
@@ -86,27 +88,30 @@ export class PeerLiveness {
     this.#distanceTicks = Math.floor(farthestMs(this.#allWitnesses, roundTripOf) / TICK_MS);
   }
 
-  /** Starts a roll call, or prolongs the current one. */
-  callRoll(): void {
-    this.#rollCall = { age: this.#rollCall?.age ?? 0, left: ROLL_CALL_TICKS + this.#distanceTicks };
+  /** Starts a reachability check, or prolongs the current one. */
+  checkReach(): void {
+    this.#reachCheck = {
+      age: this.#reachCheck?.age ?? 0,
+      left: REACH_CHECK_TICKS + this.#distanceTicks,
+    };
   }
 
-  /** Counts the checks that are still unanswered, and judges the roll call. */
+  /** Counts the checks that are still unanswered, and judges the reachability check. */
   advance(): void {
     for (const peer of this.#peers.values()) if (peer.isAsked) peer.missed += 1;
-    const rollCall = this.#rollCall;
-    if (rollCall === undefined) return;
-    if (rollCall.age >= ROLL_CALL_WAIT_TICKS + this.#distanceTicks) this.#judge();
-    if (rollCall.left === 0) this.#rollCall = undefined;
+    const reachCheck = this.#reachCheck;
+    if (reachCheck === undefined) return;
+    if (reachCheck.age >= REACH_CHECK_WAIT_TICKS + this.#distanceTicks) this.#judge();
+    if (reachCheck.left === 0) this.#reachCheck = undefined;
   }
 
-  /** Returns the checks of this tick, for `partners` and for the witnesses of a roll call. */
+  /** Returns this tick's checks of `partners`, and of the witnesses of a reachability check. */
   checks(partners: ReadonlySet<string>): Check[] {
-    if ([...partners].some((node) => this.isLate(node))) this.callRoll();
+    if ([...partners].some((node) => this.isLate(node))) this.checkReach();
     const nodes = new Set(partners);
-    if (this.#rollCall !== undefined) {
-      this.#rollCall.age += 1;
-      this.#rollCall.left -= 1;
+    if (this.#reachCheck !== undefined) {
+      this.#reachCheck.age += 1;
+      this.#reachCheck.left -= 1;
       for (const node of this.#allWitnesses) nodes.add(node);
     }
     nodes.delete(this.#self);

@@ -373,7 +373,7 @@ test('a replayed answer does not keep a peer alive', async (t) => {
   t.ok(liveness.hasFailed('peer'));
 });
 
-test('a roll call outlasts a lost check to a distant manager, but no holder’s failure', async (t) => {
+test('a reachability check outlasts a lost packet to a distant manager, but no holder’s failure', async (t) => {
   const liveness = new PeerLiveness(seededRandom(1), 'self');
   liveness.setWitnesses({ managers: ['far'], workers: ['holder', 'other'] });
   liveness.measure((node) => (node === 'far' ? 300 : 0));
@@ -381,7 +381,7 @@ test('a roll call outlasts a lost check to a distant manager, but no holder’s 
     liveness.advance();
     return liveness.checks(new Set(partners)).find(({ node }) => node === 'far')?.nonce;
   };
-  liveness.callRoll();
+  liveness.checkReach();
   for (let nonce = tick(); nonce !== undefined; nonce = tick()) liveness.answered(nonce);
 
   while (tick('holder') === undefined); // The first check gets lost.
