@@ -180,7 +180,7 @@ function check(t: Test, { name, value, message, stored }: Row, path: string, got
   t.strictSame(got.access, stored === undefined ? undefined : { [name]: stored }, title);
 }
 
-test('every path reads a protective setting alike, and a doubtful one opens nothing', async (t) => {
+test('every path reads a protective setting alike, and an ambiguous one opens nothing', async (t) => {
   const paths: Record<string, Path> = {
     ...managerPaths(await startRealManager(t)),
     'discovered container': (name, value) => discover({ ...MEMBER, [name]: value }),

@@ -16,7 +16,7 @@ test('an ssh URL has an optional user, port and socket', async (t) => {
   t.equal(sshTargetOf('unix:///a', { WEFT_HOST: 'ssh://prod' }), undefined);
 });
 
-test('a doubtful ssh URL is refused before ssh starts', async (t) => {
+test('an ambiguous ssh URL is refused before ssh starts', async (t) => {
   const urls = {
     'a host name or an address': ['', '-V', 'me@-V', 'a b', 'a;b', '[x]', 'me@', ':22', 'a?b'],
     'a user name without a password': ['-V@a', '@a', 'a$b@a', 'me:secret@a'],

@@ -55,10 +55,12 @@ export async function applySettings(
     try {
       const option = findSetting(settings, name);
       const parsed = parseSetting(option, value);
-      const doubt = doubtAbout(option, value);
+      const ambiguity = ambiguityOf(option, value);
       // A host whose file a released agent accepted must still start.
-      if (doubt && command.getOptionValue('check') === true) throw new InvalidArgumentError(doubt);
-      if (doubt) terminal.writeError(`Warning: ${place}: ${name} has one value: ${doubt}\n`);
+      if (ambiguity && command.getOptionValue('check') === true)
+        throw new InvalidArgumentError(ambiguity);
+      if (ambiguity)
+        terminal.writeError(`Warning: ${place}: ${name} has one value: ${ambiguity}\n`);
       const key = option.attributeName();
       if (command.getOptionValueSource(key) === 'cli') continue;
       command.setOptionValueWithSource(key, parsed, 'config');
@@ -114,7 +116,7 @@ function parseSetting(option: Option, value: ConfigValue): unknown {
 }
 
 /** Returns both readings of a text that may stand for several pairs. */
-function doubtAbout(option: Option, value: ConfigValue): string | undefined {
+function ambiguityOf(option: Option, value: ConfigValue): string | undefined {
   if (formOf(option) !== 'pairs' || value.kind !== 'text' || !SEVERAL_PAIRS.test(value.text))
     return;
   return `expected [${value.text}] for several values, or [${JSON.stringify(value.text)}] for one`;

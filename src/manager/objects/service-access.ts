@@ -1,5 +1,5 @@
 // Traffic rules and restricted ports of services. A mistake in their labels would leave a service
-// open, so the manager refuses every doubtful change.
+// open, so the manager refuses every ambiguous change.
 
 import { isSameJson } from '../../core/json-values.ts';
 import type { PortConfig, ServiceSpec } from '../../protocol/docker/service-spec.ts';

@@ -1,6 +1,6 @@
 // The reader of the settings that limit who reaches a service: traffic rules and restricted ports.
 // Flags, labels, Compose keys, discovered containers and CNI arguments all pass through this file.
-// A mistake would leave a service open, so the reader refuses doubtful input.
+// A mistake would leave a service open, so the reader refuses ambiguous input.
 
 import { nearestName } from '../../core/nearest-name.ts';
 import { hostBitsOf, ipBits } from '../../core/net/cidr.ts';
@@ -104,7 +104,7 @@ export function readRules(...values: readonly string[]): TrafficRule[] {
 }
 
 /**
- * Describes what a doubtful rule may mean. Returns undefined for a clear rule.
+ * Describes what an ambiguous rule may mean. Returns undefined for a clear rule.
  *
  * @param before - Last rule of the list that names its clients.
  */
