@@ -2,14 +2,32 @@
 //
 //     node scripts/package/manual-pages.ts FOLDER
 import { join } from 'node:path';
-import type { Command, Option } from 'commander';
+import type { Option } from 'commander';
 import { CONFIG_PATH_DEFAULT } from '../../src/cli/common/agent-paths.ts';
-import { fullName } from '../../src/cli/common/command.ts';
-import { processTerminal } from '../../src/cli/common/terminal.ts';
+import { fullName, pageName, type WeftCommand } from '../../src/cli/common/command.ts';
 import { formOf, settingsOf } from '../../src/cli/host/agent-settings.ts';
-import { commandTree } from '../../src/cli/main.ts';
+import {
+  aliasesOf,
+  allCommands,
+  blocksOf,
+  flagGroups,
+  subcommands,
+  UNGROUPED,
+  usageLines,
+} from '../reference/command-help.ts';
 import { MANIFEST, put, sourceDateSeconds } from './files.ts';
-import { bold, example, items, page, paragraphs, type Roff, section, text } from './roff.ts';
+import {
+  bold,
+  example,
+  indented,
+  items,
+  page,
+  paragraphs,
+  type Roff,
+  section,
+  subsection,
+  text,
+} from './roff.ts';
 
 const SETTINGS_PAGE = 'weft-agent.yaml';
 
@@ -47,24 +65,20 @@ export async function writeManualPages(folder: string): Promise<void> {
     const head = { name, number, date, source: `weft ${MANIFEST.version}` };
     put(join(folder, `man${number}/${name}.${number}`), page(head, sections));
   };
-  const visit = (command: Command): void => {
+  for (const command of await allCommands()) {
     write(pageName(command), 1, commandSections(command));
     if (isAgent(command)) write(SETTINGS_PAGE, 5, settingsSections(command));
-    subcommands(command).forEach(visit);
-  };
-  visit(await commandTree(processTerminal({ WEFT_CONFIG: 'none' }, 'localhost')));
+  }
 }
 
-function commandSections(command: Command): readonly Roff[] {
+function commandSections(command: WeftCommand): readonly Roff[] {
   const help = command.createHelp();
   const isRoot = command.parent === null;
-  const usages = `${fullName(command)} ${command.usage()}`.split('\n');
-  const aliases = command
-    .aliases()
-    .map((alias) => `${fullName(command.parent ?? command)} ${alias}`);
+  const aliases = aliasesOf(command);
+  const { help: explanation = '', manual = {} } = command.explanation;
   const description = [
     `${command.description()}.`,
-    textAfterHelp(command),
+    explanation,
     aliases.length === 0 ? '' : `Aliases: ${aliases.join(', ')}`,
   ];
   const related = [
@@ -73,24 +87,28 @@ function commandSections(command: Command): readonly Roff[] {
     ...(isRoot || isAgent(command) ? [`${SETTINGS_PAGE}(5)`] : []),
   ];
   const parameters = help.visibleArguments(command);
-  const options = help.visibleOptions(command);
+  const options = Array.from(flagGroups(command), ([heading, flags]) => {
+    const list = items(flags.map((one) => [one.flags, help.optionDescription(one)]));
+    return heading === UNGROUPED ? list : subsection(heading, list);
+  });
   return [
     section('NAME', text(`${pageName(command)} - ${command.description()}`)),
-    section('SYNOPSIS', usages.map((usage) => bold(usage.trim())).join('.br\n')),
-    section('DESCRIPTION', paragraphs(description.join('\n\n'))),
+    section('SYNOPSIS', usageLines(command).map(bold).join('.br\n')),
+    section('DESCRIPTION', helpText(description.join('\n\n'))),
     section('COMMANDS', items(subcommands(command).map((one) => [one.name(), one.description()]))),
     section(
       'ARGUMENTS',
       items(parameters.map((one) => [one.name(), help.argumentDescription(one)])),
     ),
-    section('OPTIONS', items(options.map((one) => [one.flags, help.optionDescription(one)]))),
+    section('OPTIONS', options.join('')),
+    ...Object.entries(manual).map(([title, body]) => section(title.toUpperCase(), helpText(body))),
     section('ENVIRONMENT', isRoot ? items(Object.entries(ENVIRONMENT)) : ''),
     section('FILES', isRoot ? items(Object.entries(FILES)) : ''),
     section('SEE ALSO', text(related.join(', '))),
   ];
 }
 
-function settingsSections(agent: Command): readonly Roff[] {
+function settingsSections(agent: WeftCommand): readonly Roff[] {
   const help = agent.createHelp();
   const settings = settingsOf(agent).map((option): [string, string] => [
     `${option.name()}: ${valueSyntax(option)}`,
@@ -116,27 +134,14 @@ function valueSyntax(option: Option): string {
   return { boolean: '<true|false>', text: value, list, pairs: `${map} or ${list}` }[formOf(option)];
 }
 
-/** Returns the text that a command prints after its generated help. */
-function textAfterHelp(command: Command): string {
-  let printed = '';
-  command.configureOutput({
-    writeOut: (part) => {
-      printed += part;
-    },
-  });
-  command.outputHelp();
-  return printed.slice(command.helpInformation().length);
+/** Formats a command's text. Its indented lists and examples keep their alignment. */
+function helpText(plain: string): Roff {
+  return blocksOf(plain)
+    .map((block) => (block.isIndented ? indented(example(block.text)) : text(block.text)))
+    .join('.PP\n');
 }
 
-function subcommands(command: Command): readonly Command[] {
-  return command.createHelp().visibleCommands(command);
-}
-
-function pageName(command: Command): string {
-  return fullName(command).replaceAll(' ', '-');
-}
-
-function isAgent(command: Command): boolean {
+function isAgent(command: WeftCommand): boolean {
   return fullName(command) === 'weft agent';
 }
 

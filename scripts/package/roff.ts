@@ -31,6 +31,14 @@ export function section(title: string, body: Roff): Roff {
   return body === '' ? '' : `.SH "${title}"\n${body}`;
 }
 
+export function subsection(title: string, body: Roff): Roff {
+  return `.SS "${escapeText(title)}"\n${body}`;
+}
+
+export function indented(body: Roff): Roff {
+  return `.RS 2\n${body}.RE\n`;
+}
+
 /** Formats running text. */
 export function text(plain: string): Roff {
   const lines: string[] = [];

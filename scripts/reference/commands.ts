@@ -1,55 +1,100 @@
-import type { Command, Option } from 'commander';
-import { fullName } from '../../src/cli/common/command.ts';
-import { processTerminal } from '../../src/cli/common/terminal.ts';
-import { commandTree } from '../../src/cli/main.ts';
-import { code } from './markdown.ts';
+import type { Argument, Option } from 'commander';
+import { fullName, pageName, type WeftCommand } from '../../src/cli/common/command.ts';
+import {
+  aliasesOf,
+  allCommands,
+  blocksOf,
+  flagGroups,
+  subcommands,
+  UNGROUPED,
+  usageLines,
+  withDescendants,
+} from './command-help.ts';
+import { code, prose, table } from './markdown.ts';
 
-/** Commands whose flags the page describes, because Docker has none like them. */
-const DESCRIBED = ['agent', 'capture', 'doctor', 'flows', 'trace'];
-/** Flags that the page explains once for all commands. */
-const COMMON = ['--help', '--format', '--filter', '--pretty', '--no-trunc', '--quiet'];
+/** Pattern of the default that the description of a flag or an argument states. */
+const DEFAULT = / \(default: ([^)]*)\)/;
 
-/** Lists all commands with the names of their flags, or describes the flags of one command. */
-export async function generate(name?: string): Promise<string> {
-  const { commands } = await commandTree(processTerminal({ WEFT_CONFIG: 'none' }, 'localhost'));
-  const command = commands.find((one) => one.name() === name);
-  if (command === undefined) return commands.map(summary).join('\n');
-  const help = command.createHelp();
-  return flagsOf(command)
-    .map((flag) => `- ${code(flag.flags)}: ${help.optionDescription(flag).replaceAll('"', '`')}`)
-    .join('\n');
+/** Returns an index of the commands, and a section for each. */
+export async function generate(): Promise<string> {
+  const commands = await allCommands();
+  const families = commands.filter(({ parent }) => parent?.parent === null);
+  return [overview(families), ...commands.flatMap(sectionOf)].join('\n\n');
 }
 
-function summary(command: Command): string {
-  const name = command.name();
-  const head = `- **${name}**: ${command.description()}.`;
-  if (DESCRIBED.includes(name)) return `${head} [Flags](#weft-${name})`;
-  const below = descendants(command);
-  const plain = below.filter((one) => flagsOf(one).length === 0);
-  const lines = [
-    ...(plain.length === 0 ? [] : [plain.map(subcommandName).join(', ')]),
-    ...below
-      .filter((one) => !plain.includes(one))
-      .map((one) => `${subcommandName(one)}: ${flagNames(one)}`),
+function overview(commands: readonly WeftCommand[]): string {
+  const link = (command: WeftCommand, above: WeftCommand['parent']): string => {
+    const name = fullName(command).slice(above === null ? 0 : fullName(above).length + 1);
+    return `[${code(name)}](#${pageName(command)})`;
+  };
+  const rows = commands.map((command) => [
+    link(command, command.parent),
+    prose(command.description()),
+    withDescendants(command)
+      .filter((one) => one !== command && subcommands(one).length === 0)
+      .map((one) => link(one, command))
+      .join(', '),
+  ]);
+  return filledTable(['command', 'purpose', 'subcommands'], rows);
+}
+
+function sectionOf(command: WeftCommand): string[] {
+  const aliases = aliasesOf(command);
+  const parameters = command.createHelp().visibleArguments(command);
+  const { help = '', manual = {} } = command.explanation;
+  return [
+    `## ${fullName(command)}`,
+    indented(usageLines(command).join('\n')),
+    `${prose(command.description())}.${aliases.length === 0 ? '' : ` Also ${code(...aliases)}.`}`,
+    command.parent === null ? '' : overview(subcommands(command)),
+    filledTable(
+      ['argument', 'meaning', 'default'],
+      parameters.map((one) => rowOf(one.name(), one)),
+    ),
+    ...flagTables(command),
+    ...paragraphs(help),
+    ...Object.entries(manual).flatMap(([title, text]) => [`### ${title}`, ...paragraphs(text)]),
+  ].filter((part) => part !== '');
+}
+
+/** Returns a table for each group of flags. Only the section of `weft` itself has `--help`. */
+function flagTables(command: WeftCommand): string[] {
+  return [...flagGroups(command)].flatMap(([heading, flags]) => {
+    const rows = flags
+      .filter(({ long }) => long !== '--help' || command.parent === null)
+      .map((flag) => rowOf(flag.flags, flag));
+    const head = heading === UNGROUPED ? '' : `**${heading}**`;
+    return [head, filledTable(['flag', 'meaning', 'default'], rows)];
+  });
+}
+
+function rowOf(name: string, { description, argChoices, ...rest }: Option | Argument): string[] {
+  const [, stated] = DEFAULT.exec(description) ?? [];
+  const preset = 'presetArg' in rest && rest.presetArg !== undefined ? `${rest.presetArg}` : '';
+  const unnamed = argChoices?.filter(() => !name.includes(argChoices.join('|'))) ?? [];
+  const meaning = [
+    prose(description.replace(DEFAULT, '')),
+    unnamed.length === 0 ? [] : `Values: ${code(...unnamed)}`,
+    preset === '' ? [] : `Without a value: ${code(preset)}`,
   ];
-  return [`${head} ${flagNames(command)}`.trim(), ...lines].join('\n  - ');
+  return [code(name), meaning.flat().join('. '), defaultCell(stated, rest.defaultValue)];
 }
 
-function descendants(command: Command): Command[] {
-  const visible = command.createHelp().visibleCommands(command);
-  return visible.flatMap((one) => (one.commands.length === 0 ? one : descendants(one)));
+function defaultCell(stated: string | undefined, value: unknown): string {
+  if (stated === undefined) return `${value ?? ''}` === '' ? '' : code(`${value}`);
+  return /^(?!unlimited|random|none|--)\S+$/.test(stated) ? code(stated) : prose(stated);
 }
 
-function subcommandName(command: Command): string {
-  return `**${fullName(command).split(' ').slice(2).join(' ')}**`;
+/** Formats a table without its empty columns. Returns '' if it has no rows. */
+function filledTable(head: readonly string[], rows: readonly (readonly string[])[]): string {
+  const filled = (cells: readonly string[]) => cells.filter((_, at) => rows.some((row) => row[at]));
+  return rows.length === 0 ? '' : table(filled(head), rows.map(filled));
 }
 
-function flagsOf(command: Command): Option[] {
-  return command.options.filter(({ hidden, long = '' }) => !hidden && !COMMON.includes(long));
+function paragraphs(help: string): string[] {
+  return blocksOf(help).map(({ text, isIndented }) => (isIndented ? indented(text) : prose(text)));
 }
 
-/** Names a command's flags. A pair such as `--env-add` and `--env-rm` becomes `--env-{add,rm}`. */
-function flagNames(command: Command): string {
-  const names = code(...flagsOf(command).map(({ long = '' }) => long));
-  return names.replaceAll(/`(--[\w-]+)-add`, `\1-rm`/g, '`$1-{add,rm}`');
+function indented(text: string): string {
+  return text.replace(/^/gm, '    ');
 }

@@ -9,3 +9,20 @@ export function table(head: readonly string[], rows: readonly (readonly string[]
 export function code(...names: readonly string[]): string {
   return names.map((name) => `\`${name}\``).join(', ');
 }
+
+/** Pattern of a word that is code: a flag, a path, a variable, or one with a character of syntax. */
+const CODE_WORD = /^--?[a-z]|^[/$.]\w|^\*|[=_*<>{[\\@]|\w:[\w/]|\d\.\.\d|\w\/\w+\/|\d\/\w/;
+
+/** Converts the plain text of a help or an alert to Markdown. Quoted text becomes code. */
+export function prose(text: string): string {
+  const marked = text.replaceAll(
+    /"([^"]+)"|(?<!\w)'([^']+)'(?!\w)|[^\s"()]+/g,
+    (word, double, single) => {
+      const quoted: string | undefined = double ?? single;
+      if (quoted !== undefined) return code(quoted);
+      const [, bare = '', punctuation] = /^(.*?)([.,;:]*)$/.exec(word) ?? [];
+      return CODE_WORD.test(bare) ? `${code(bare)}${punctuation}` : word;
+    },
+  );
+  return marked.replaceAll(/(`-[\w-]+)` `(?!-)/g, '$1 '); // Joins a flag with its value.
+}

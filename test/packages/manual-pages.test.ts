@@ -30,7 +30,16 @@ test('the pages pass the lint of mandoc and repeat the help', NEEDS_MANDOC, asyn
     const [, options = 'no options'] = /\nOptions:(.*?)(\n\n|$)/s.exec(stdout) ?? [];
     const shown = rendered(`man1/${['weft', ...words].join('-')}.1`);
     t.match(shown, `OPTIONS${options.replace(/\s+/g, ' ')}`, `weft ${words.join(' ')}`);
+    for (const [, heading = '', flags = ''] of stdout.matchAll(
+      /^(?!Options:)(.+):(\n {2}-.*(?:\n .+)*)/gm,
+    )) {
+      t.match(shown, `${heading}${flags.replace(/\s+/g, ' ')}`, heading);
+    }
   }
+  t.match(
+    readFileSync(`${folder}/man1/weft-capture.1`, 'utf8'),
+    /^\.nf\nweft capture .* {3}whole/m,
+  );
   t.match(rendered('man5/weft-agent.yaml.5'), /gossip-port: <port> .*"7946".* 1970-01-02 /);
 });
 

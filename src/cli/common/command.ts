@@ -6,6 +6,7 @@ import type { AgentClient } from './agent-client.ts';
 import { CliError, isExpected } from './cli-error.ts';
 import { adviceForCommand } from './command-advice.ts';
 import { isBoolean, readWords, type Word } from './flag-words.ts';
+import { copyOf } from './flags.ts';
 import type { SshTarget } from './ssh-tunnel.ts';
 import type { Terminal } from './terminal.ts';
 
@@ -18,10 +19,19 @@ export interface Cli {
   readonly ssh?: SshTarget | undefined;
 }
 
+/** Text about a command's behavior. Lines have at most 80 columns, and lists are indented by two. */
+export interface Explanation {
+  /** Text that `--help` prints after the flags. */
+  readonly help?: string;
+  /** Further sections by title, which only the manual page and the reference have. */
+  readonly manual?: Readonly<Record<string, string>>;
+}
+
 /** Command that throws a {@link CliError} for an invalid command line instead of exiting. */
 export class WeftCommand extends Command {
   declare readonly commands: WeftCommand[];
   #isPassingThrough = false;
+  #explanation: Explanation = {};
 
   override createCommand(name?: string): WeftCommand {
     return new WeftCommand(name).helpOption('-h, --help', 'Show this help').helpCommand(false);
@@ -34,10 +44,20 @@ export class WeftCommand extends Command {
 
   /** Adds copies, because commands share their lists, and may hide or group a flag. */
   addFlags(...flags: readonly (Option | readonly Option[])[]): this {
-    for (const option of flags.flat()) {
-      this.addOption(Object.assign(Object.create(Object.getPrototypeOf(option)), option));
-    }
+    for (const option of flags.flat()) this.addOption(copyOf(option));
     return this;
+  }
+
+  get explanation(): Explanation {
+    return this.#explanation;
+  }
+
+  /** Describes the command's behavior. The help names the manual page if that has more. */
+  explain(explanation: Explanation): this {
+    this.#explanation = explanation;
+    const { help = '', manual } = explanation;
+    const more = manual === undefined ? '' : `\n\nSee man ${pageName(this)}`;
+    return this.addHelpText('after', `\n${help.trim()}${more}`);
   }
 
   /** Places the subcommands that `define` adds behind the subcommand `name`. */
@@ -123,6 +143,11 @@ class WeftHelp extends Help {
 export function fullName(command: Command): string {
   const parent = command.parent === null ? '' : `${fullName(command.parent)} `;
   return parent + command.name();
+}
+
+/** Returns the name of a command's manual page, such as `weft-service-create`. */
+export function pageName(command: Command): string {
+  return fullName(command).replaceAll(' ', '-');
 }
 
 /** Calls `act` for each target in order, also after a failure. Then throws all failures. */

@@ -100,6 +100,11 @@ export function unsupported(syntax: string, reason: string): Flag {
   });
 }
 
+/** Copies a flag, which keeps its class. */
+export function copyOf<T extends Option>(option: T): T {
+  return Object.assign(Object.create(Object.getPrototypeOf(option)), option);
+}
+
 /** Returns the help of an option's flag, with the default. */
 export function helpOf({ help, default: usual }: OptionRow): string {
   return usual === undefined ? help : `${help} (default: ${usual})`;

@@ -4,6 +4,7 @@ import { CREATE_FLAGS, type CreateFlags } from '../spec/create-flags.ts';
 import { isProcessRuntime, toServiceSpec } from '../spec/create-spec.ts';
 import { readEnvironmentFiles } from '../spec/environment-flags.ts';
 import { withFiles } from '../spec/file-flags.ts';
+import { bySubject } from '../spec/flag-subjects.ts';
 import { withHostOptions } from '../spec/host-flags.ts';
 import { ImageResolver, toImageOptions } from '../spec/image-resolver.ts';
 import { withNetworks } from '../spec/network-flags.ts';
@@ -20,7 +21,7 @@ export function addCreateCommand(service: WeftCommand, cli: Cli): void {
     )
     .argument('[argv...]', 'Image and optional command; with --runtime process, only the command')
     .passThroughOptions()
-    .addFlags(CREATE_FLAGS)
+    .addFlags(bySubject(CREATE_FLAGS))
     .action((argv: string[], options: CreateFlags) => createService(cli, argv, options));
 }
 

@@ -8,6 +8,7 @@ import { integer, nonEmpty } from '../common/values.ts';
 import { changeSpec } from '../common/version-conflicts.ts';
 import { WAIT_CANARY_FLAG, WAIT_FLAGS, type WaitFlags } from '../common/wait-flags.ts';
 import { fileFlag, withFiles } from '../spec/file-flags.ts';
+import { bySubject } from '../spec/flag-subjects.ts';
 import { HOST_CHANGE_FLAGS, withHostOptions } from '../spec/host-flags.ts';
 import { IMAGE_FLAGS, ImageResolver, toImageOptions } from '../spec/image-resolver.ts';
 import { networkFlag, withNetworks } from '../spec/network-flags.ts';
@@ -61,7 +62,7 @@ function addUpdateCommand(service: WeftCommand, cli: Cli): void {
     .command('update')
     .description('Update a service')
     .argument('<service>', 'Name or ID')
-    .addFlags(UPDATE_FLAGS);
+    .addFlags(bySubject(UPDATE_FLAGS));
   update.action(async (reference: string, options: UpdateOptions) => {
     if (options.rollback === true) {
       refuseOtherFlags(update, 'rollback');

@@ -48,7 +48,7 @@ const MODES: Readonly<Record<string, readonly string[]>> = {
 
 const HELP = `
 Examples:
-  weft capture backend | wireshark -k -i -     whole frames of this host, from now on
+  weft capture backend | wireshark -k -i -     whole frames of this host, live
   weft capture --since 60s -w cluster.pcapng   recorded headers of all nodes
   weft capture --failed web.1 -w web1.pcapng   the last minute of a failed task
 `;
@@ -57,7 +57,7 @@ export function fillCapture(command: WeftCommand, cli: Cli): void {
   command
     .argument('[network]', 'Network name or ID; optional with --since')
     .addFlags(CAPTURE_FLAGS)
-    .addHelpText('after', HELP)
+    .explain({ help: HELP })
     .action(async (network: string | undefined, options: CaptureOptions) => {
       checkOptions({ ...options, network });
       if (options.listFailed) await listFailed(cli, options.format);

@@ -35,7 +35,7 @@ export function fillTrace(command: WeftCommand, cli: Cli): void {
     )
     .argument('<destination>', 'Service, task or address, as db:5432, db:53/udp, or db for a ping')
     .addFlags(TRACE_FLAGS)
-    .addHelpText('after', '\nExit code: 0 answered, 2 any other outcome, 1 error')
+    .explain({ help: 'Exit code: 0 answered, 2 any other outcome, 1 error' })
     .action(async (source: string, destination: string, options: TraceOptions) => {
       const { network, ipv6, timeout: timeoutMs, format } = options;
       const target = parseDestination(destination);

@@ -29,7 +29,7 @@ type DoctorOptions = Parsed<typeof DOCTOR_FLAGS>;
 export function fillDoctor(command: WeftCommand, cli: Cli): void {
   command
     .addFlags(DOCTOR_FLAGS)
-    .addHelpText('after', '\nExit code: 0 no finding, 2 a fault, 3 only warnings, 1 error')
+    .explain({ help: 'Exit code: 0 no finding, 2 a fault, 3 only warnings, 1 error' })
     .action((options: DoctorOptions) => runDoctor(cli, options));
 }
 

@@ -46,7 +46,7 @@ type FlowsOptions = Parsed<typeof FLOWS_FLAGS> & RecordFlags;
 export function fillFlows(command: WeftCommand, cli: Cli): void {
   command
     .addFlags(FLOWS_FLAGS)
-    .addHelpText('after', HELP)
+    .explain({ help: HELP })
     .action(({ json, ...given }: FlowsOptions) => {
       const options = json === true ? { ...given, format: 'json' } : given;
       if (!wantsRecords(options)) return showFlows(cli, options);

@@ -35,10 +35,9 @@ export function fillRules(command: WeftCommand, cli: Cli): void {
     .argument('<from>', 'Service, task, container, address, outside or hosts')
     .argument('<to>', 'Service or task, with optional ports: db, db:5432, db:53/udp or db:ping')
     .addFlags(listFormat())
-    .addHelpText(
-      'after',
-      '\nExit code: 0 allowed, 2 refused or no shared network, 3 partly allowed, 1 error',
-    )
+    .explain({
+      help: 'Exit code: 0 allowed, 2 refused or no shared network, 3 partly allowed, 1 error',
+    })
     .action(async (from: string, target: string, { format }: Flags) => {
       const [, to = target, ports] = /^([^:]*):(.*)$/s.exec(target) ?? [];
       const client = cli.client();

@@ -30,8 +30,9 @@ const IMPORT_FLAGS = [
 type ImportFlags = Parsed<typeof IMPORT_FLAGS>;
 
 const HELP = `
-Run this command on a manager of the Swarm. It needs no agent, and changes nothing in the Swarm.
-${STEPS_FILE} lists what was not converted, and the commands that move each service and its ports.
+Run this command on a manager of the Swarm. It needs no agent, and changes
+nothing in the Swarm. ${STEPS_FILE} lists what was not converted, and the commands
+that move each service and its ports.
 `;
 
 export function fillImport(command: WeftCommand, cli: Cli): void {
@@ -39,7 +40,7 @@ export function fillImport(command: WeftCommand, cli: Cli): void {
     .command('swarm')
     .description("Write stack files and migration steps for a Docker Swarm's services")
     .addFlags(IMPORT_FLAGS)
-    .addHelpText('after', HELP)
+    .explain({ help: HELP })
     .action((flags: ImportFlags) => run(cli, flags));
 }
 
