@@ -17,7 +17,7 @@ const OBJECT_KINDS = [
 export type ObjectKind = (typeof OBJECT_KINDS)[number];
 
 /** Placeholders that stand for a service or a task. */
-const PARTIES = /^(?:service\|task|source|destination|from|to|party)$/;
+const PARTIES = /^(?:service\|task|source|destination|from|to|endpoint)$/;
 
 /** Word that the shell may offer, with its description. */
 type Candidate = readonly [word: string, description: string];

@@ -40,6 +40,10 @@ test('the pages pass the lint of mandoc and repeat the help', NEEDS_MANDOC, asyn
     readFileSync(`${folder}/man1/weft-capture.1`, 'utf8'),
     /^\.nf\nweft capture .* {3}whole/m,
   );
+  t.match(
+    rendered('man1/weft-service-run.1'),
+    /Examples: .* OPTIONS .* EXIT CODES .* 130 You press/,
+  );
   t.match(rendered('man5/weft-agent.yaml.5'), /gossip-port: <port> .*"7946".* 1970-01-02 /);
 });
 

@@ -46,8 +46,30 @@ interface EventMessage {
   readonly timeNano?: number | bigint;
 }
 
+const HELP = `
+The flags are those of "docker events", and times are in UTC. A manager shows
+the changes of nodes, services, networks, secrets, configs and addresses, and
+keeps the last 256 in memory. Every host adds the events of its own engine. As
+in Swarm, a task's failure is no event of the cluster; weft's Prometheus alerts
+cover it. Without --until, the command fails when the agent stops.
+
+An update of a node has the old and the new "state", "availability", "role" or
+"message". Its attribute "changed" lists the other parts that differ: "labels",
+"hostname", "version", "resources", "engine" or "tls".
+
+Events show *** for the arguments of a task's commands and health checks, for
+the values of its container's labels, and for an image that holds a secret.
+
+Examples:
+  weft events --since 1h --filter type=node
+  weft events --filter service=web --format '{{json .Actor.Attributes}}'
+`;
+
 export function fillEvents(command: WeftCommand, cli: Cli): void {
-  command.addFlags(EVENTS_FLAGS).action((options: EventsOptions) => showEvents(cli, options));
+  command
+    .addFlags(EVENTS_FLAGS)
+    .explain({ help: HELP })
+    .action((options: EventsOptions) => showEvents(cli, options));
 }
 
 async function showEvents({ client, terminal }: Cli, options: EventsOptions): Promise<void> {

@@ -41,12 +41,29 @@ export type LogsOptions = Parsed<typeof LOGS_FLAGS>;
 const END_POLL_MS = 250;
 const END_POLLS_MAX = 40;
 
+const HELP = `
+Past lines come in the order of their time, by each node's clock. That also
+holds with --follow, and for Docker's client. New lines then come as they
+arrive. A silent log holds up the others for at most 5 s. A line on standard
+error then says that its lines may be out of order.
+
+For a service, --follow adds the tasks that start later, as in an update or
+after a crash. Once all logs have ended, the command waits 5 s for a successor,
+or until a task that is due has started. It fails if a task still runs at the
+end of its log, as after a restart of the agent.
+
+Examples:
+  weft service logs --tail 20 web.1 db   the last 20 lines of each task
+  weft service logs --follow --since 10m web
+`;
+
 export function addLogsCommand(service: WeftCommand, cli: Cli): void {
   service
     .command('logs')
     .description('Fetch the logs of services or tasks, merged by time')
     .argument('<service|task...>', 'Name or ID, or a slot such as web.1')
     .addFlags(LOGS_FLAGS)
+    .explain({ help: HELP })
     .action(async (references: string[], options: LogsOptions) => {
       const sources: TaskSelection[] = [];
       await forEachTarget(references, async (reference) => {

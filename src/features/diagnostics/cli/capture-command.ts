@@ -12,6 +12,7 @@ import { withNodeId } from '../../../cli/service/task-references.ts';
 import { missingSentence, shortId } from '../../../core/phrases.ts';
 import { replaceFile } from '../../../io/replace-file.ts';
 import { CaptureBlocks } from './capture-blocks.ts';
+import { CAPTURE_EXPLANATION } from './capture-help.ts';
 
 /** Minimum and maximum number of bytes to capture per frame. The minimum is one Ethernet header. */
 const SNAPLEN_MIN = 14;
@@ -46,18 +47,11 @@ const MODES: Readonly<Record<string, readonly string[]>> = {
   live: ['network', 'peer', 'task', 'snaplen', 'count', 'duration', 'output'],
 };
 
-const HELP = `
-Examples:
-  weft capture backend | wireshark -k -i -     whole frames of this host, live
-  weft capture --since 60s -w cluster.pcapng   recorded headers of all nodes
-  weft capture --failed web.1 -w web1.pcapng   the last minute of a failed task
-`;
-
 export function fillCapture(command: WeftCommand, cli: Cli): void {
   command
     .argument('[network]', 'Network name or ID; optional with --since')
     .addFlags(CAPTURE_FLAGS)
-    .explain({ help: HELP })
+    .explain(CAPTURE_EXPLANATION)
     .action(async (network: string | undefined, options: CaptureOptions) => {
       checkOptions({ ...options, network });
       if (options.listFailed) await listFailed(cli, options.format);

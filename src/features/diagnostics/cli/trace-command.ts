@@ -26,16 +26,60 @@ const TRACE_FLAGS = [
 ];
 type TraceOptions = Parsed<typeof TRACE_FLAGS>;
 
+const HELP = `
+The command sends one real packet, and each node reports what it does with the
+packet and its reply. It needs no manager. A service as the source stands for
+its first task. A name means what it means to the source, so "db" is shop_db for
+shop_worker.1.
+
+The exit code is 0 for the outcome "answered", 2 for any other outcome, and 1
+for an error:
+  answered     The destination replied.
+  closed       Nothing listens on the port.
+  refused      A traffic rule forbids the packet, and the node names the rule.
+  dropped      A node dropped the packet or its reply, and names the reason.
+  lost         The next node did not see the packet. Run "weft doctor".
+  unanswered   The task did not reply, as is usual for an empty UDP datagram,
+               or the SYN is held for a starting task.
+
+Examples:
+  weft trace web.1 db:5432
+  weft trace web.1 '[fd00::5]:53/udp'
+  weft trace weft-http shop:3000      an HTTP route, from the proxy to a task
+`;
+
+const OUTPUT = `
+Each line is one step of the packet or its reply:
+  NODE    TIME     ACTION                PACKET   FROM              TO
+  host1   0 µs     received from web.1   SYN      10.0.1.3:63110    10.0.1.4:80
+  host1   518 µs   sent to node host2    SYN      10.0.1.3:63110    10.0.1.5:80
+
+Each node counts the time from its own first step. Where the column TO changes,
+the load balancer has replaced the VIP with a backend.
+`;
+
+const LIMITS = `
+The packet enters at the task's port of weft's switch, on the userspace path.
+The task's own routes, firewall and DNS are thus not tested. A trace cannot
+start at a host or at a published port.
+
+A TCP server accepts no connection because of a trace, but a service that has
+scaled to zero starts. The source's node itself answers a ping of a VIP.
+`;
+
 export function fillTrace(command: WeftCommand, cli: Cli): void {
   command
     .argument(
       '<source>',
-      'Task, container or service that sends the packet, such as web.1',
+      'Task, container, service or address that sends the packet, such as web.1',
       nonEmpty,
     )
-    .argument('<destination>', 'Service, task or address, as db:5432, db:53/udp, or db for a ping')
+    .argument(
+      '<destination>',
+      'Service, task or address, as db:5432, db.2:53/udp, or db for a ping',
+    )
     .addFlags(TRACE_FLAGS)
-    .explain({ help: 'Exit code: 0 answered, 2 any other outcome, 1 error' })
+    .explain({ help: HELP, manual: { Output: OUTPUT, Limits: LIMITS } })
     .action(async (source: string, destination: string, options: TraceOptions) => {
       const { network, ipv6, timeout: timeoutMs, format } = options;
       const target = parseDestination(destination);

@@ -9,6 +9,7 @@ import { printObjects } from '../../../cli/output/output.ts';
 import { countOf, shortList } from '../../../core/phrases.ts';
 import { HttpError } from '../../../io/http/http-client.ts';
 import type { DoctorFinding, DoctorReport } from '../../../protocol/messages/doctor-messages.ts';
+import { DOCTOR_EXPLANATION } from './doctor-help.ts';
 
 /** Timeout of `weft doctor`. All pairs of some hundred nodes take minutes. */
 const DOCTOR_TIMEOUT_MS = 900_000;
@@ -29,7 +30,7 @@ type DoctorOptions = Parsed<typeof DOCTOR_FLAGS>;
 export function fillDoctor(command: WeftCommand, cli: Cli): void {
   command
     .addFlags(DOCTOR_FLAGS)
-    .explain({ help: 'Exit code: 0 no finding, 2 a fault, 3 only warnings, 1 error' })
+    .explain(DOCTOR_EXPLANATION)
     .action((options: DoctorOptions) => runDoctor(cli, options));
 }
 

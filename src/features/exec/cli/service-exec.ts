@@ -18,6 +18,46 @@ const EXEC_FLAGS = [
 ];
 type ExecOptions = Parsed<typeof EXEC_FLAGS>;
 
+const HELP = `
+Use this command on a manager. It exits with the exit code of the command that
+it runs. That command has the task's user, variables, working directory,
+secrets, networks and limits, also in a process task.
+
+A service's name selects its running task with the lowest slot. If no task is
+running yet, the name selects one whose program has started, such as a container
+whose health check has not passed.
+
+With --tty, the command's terminal follows the size of yours. Without --tty,
+input and output carry any bytes unchanged.
+
+Examples:
+  weft service exec -it shop_api.2 sh
+  weft service exec shop_db pg_dump -U shop -Fc shop >shop.dump
+  weft service exec -i shop_db pg_restore -U shop -d shop <shop.dump
+`;
+
+const INTERRUPTIONS = `
+If weft ends or is killed, the command and the processes of its session get
+SIGHUP, and SIGKILL after a second. The same happens in these cases, in which
+weft has an exit code of its own:
+  1     The manager's agent stops.
+  141   Standard output is closed, as by head.
+  255   The node's agent stops, or the node is silent for 15 s.
+
+If the node's agent is killed, weft also exits with 255. The command then sees
+the end of its input and loses its output, but may run until its task stops.
+
+The exit code is 126 if the node cannot start the command, for example because
+it runs 64 commands already.
+`;
+
+const REQUIREMENTS = `
+The task's node must reach port 2377 of the manager that you use. That node,
+that manager and the leader must not run an older weft that lacks this command.
+
+Each command causes an event of the type "service" with the action "exec_start".
+`;
+
 export function addExecCommand(service: WeftCommand, cli: Cli): void {
   service
     .command('exec')
@@ -25,6 +65,7 @@ export function addExecCommand(service: WeftCommand, cli: Cli): void {
     .argument('<service|task>', "Name or ID, or SERVICE.SLOT; a service's name selects one task")
     .argument('<command...>', 'Command and its arguments')
     .addFlags(EXEC_FLAGS)
+    .explain({ help: HELP, manual: { Interruptions: INTERRUPTIONS, Requirements: REQUIREMENTS } })
     .passThroughOptions()
     .action((reference: string, words: string[], options: ExecOptions) =>
       execInTask(cli, reference, words[0] === '--' ? words.slice(1) : words, options),

@@ -30,6 +30,60 @@ const RUN_FLAGS = [
 ];
 type RunOptions = Parsed<typeof RUN_FLAGS>;
 
+const HELP = `
+The command starts one task with the service's settings, shows its output, and
+exits with its exit code. It works for a service of any mode, also with 0
+replicas. A container keeps its entry point, as with "docker compose run",
+unless you give --entrypoint.
+
+The task has no terminal and no input, and its output passes through its log.
+For a dump or a restore, use "weft service exec".
+
+Examples:
+  weft service run shop_api flask db upgrade
+  weft service run --entrypoint "" shop_api sh -c 'ls /run/secrets'
+`;
+
+const TASK = `
+The task has the service's current image, variables, secrets, configs, mounts,
+user, limits, networks, constraints, host options and label "weft.socket". It
+has the volumes and the {{.Task.Slot}} of slot 1, or of the slot that you name,
+as in db.2. It runs on the node of its local volumes.
+
+For traffic rules, the task counts as the service, both as a client and as a
+server. But it is behind no VIP, service name or published port, and has none of
+your own container labels. The API's lists and "weft service ps" omit it.
+
+The task has no health check, reserves no CPU or memory, and is never restarted
+or updated. It causes an event with the action "run", which names the program
+and masks its arguments. The task and its log are removed at the end.
+`;
+
+const OUTPUT = `
+The command refuses a file as standard input, unless the file is empty. A pipe,
+as under ssh or in CI, causes a warning, and the task runs without it.
+
+The log keeps standard output and standard error apart. Bytes that are not UTF-8
+become U+FFFD, and so may one character at each 16 KiB of a longer line.
+
+The log keeps at least 500 MB, in which each line takes about 100 bytes more
+than its text. If weft falls further behind, it loses lines, and cannot tell.
+`;
+
+const EXITS = `
+In these cases, weft has an exit code of its own:
+  1     The task finds no node, or cannot start.
+  1     The task is stopped, because its node is drained, the service is
+        removed, the connection is lost, or the leader changes.
+  1     The task exits with 0, but its standard output has U+FFFD or a gap that
+        the log marks. This does not apply if the output goes to a terminal.
+  130   You press Ctrl-C. The task gets its stop signal, and weft shows the
+        remaining output.
+  141   Standard output is closed, as by head. The task is stopped.
+
+The task is also stopped if weft ends in any other way.
+`;
+
 export function addRunCommand(service: WeftCommand, cli: Cli): void {
   service
     .command('run')
@@ -38,6 +92,10 @@ export function addRunCommand(service: WeftCommand, cli: Cli): void {
     .argument('<argv...>', 'Command and its arguments')
     .passThroughOptions()
     .addFlags(RUN_FLAGS)
+    .explain({
+      help: HELP,
+      manual: { 'The task': TASK, 'Input and output': OUTPUT, 'Exit codes': EXITS },
+    })
     .action((reference: string, argv: string[], options: RunOptions) =>
       // The parser passes on a `--` that follows the service.
       run(cli, reference, argv[0] === '--' ? argv.slice(1) : argv, options),

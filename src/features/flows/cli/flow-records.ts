@@ -30,9 +30,9 @@ const SINCE_MS_MAX = 100 * 86_400_000;
 type FlagTerm = Exclude<ValueTerm, 'network' | 'since'>;
 
 const TERM_FLAGS: Readonly<Record<FlagTerm, readonly [value: string, help: string]>> = {
-  from: ['party', 'Show flows from this party'],
-  to: ['party', 'Show flows to this party'],
-  with: ['party', 'Show flows from or to this party'],
+  from: ['source', 'Show flows from this source'],
+  to: ['destination', 'Show flows to this destination, or to this VIP'],
+  with: ['endpoint', 'Show flows from or to this endpoint'],
   node: ['node', 'Show flows that begin, end or enter on this node'],
   port: ['port', 'Show flows to this port or range, also as a published port'],
   protocol: ['protocol', 'Show flows of this protocol: tcp, udp or icmp'],

@@ -13,25 +13,11 @@ import { shortId } from '../../../core/phrases.ts';
 import type { FlowPage, FlowRequest } from '../../../protocol/messages/diagnostic-messages.ts';
 import type { EjectedBackend } from '../../../protocol/messages/ejection.ts';
 import { addRecordFlags, type RecordFlags, showRecords, wantsRecords } from './flow-records.ts';
+import { FLOWS_EXPLANATION } from './flows-help.ts';
 
 const LIMIT_DEFAULT = 1_000;
 /** Maximum number of flows in one response of the agent. */
 const PAGE_MAX = 1_000;
-
-const HELP = `
-Without an option of the second group, lists the connections of this node: its
-open load-balanced and fast path flows. With such an option, merges the flow
-records of all nodes: accepted and refused flows, open or ended. --limit then
-selects the newest records: by default 100, 5000 with --since, and otherwise
-none before --follow.
-
-A party is a service, a task (web.1), a container, an address, a subnet, host,
-host:NODE or outside. Names may contain *. Options accept lists: --to db,cache.
-
-Examples:
-  weft flows --follow --refused
-  weft flows --from web --to db --since 10m --format json
-`;
 
 const FLOWS_FLAGS = [
   flag('--network <network>', 'Show only flows on this network', nonEmpty),
@@ -46,7 +32,7 @@ type FlowsOptions = Parsed<typeof FLOWS_FLAGS> & RecordFlags;
 export function fillFlows(command: WeftCommand, cli: Cli): void {
   command
     .addFlags(FLOWS_FLAGS)
-    .explain({ help: HELP })
+    .explain(FLOWS_EXPLANATION)
     .action(({ json, ...given }: FlowsOptions) => {
       const options = json === true ? { ...given, format: 'json' } : given;
       if (!wantsRecords(options)) return showFlows(cli, options);

@@ -18,6 +18,16 @@ interface Flags {
   readonly format?: string;
 }
 
+const CHECK_HELP = `
+The command uses the rules that this node knows, and needs no manager.
+
+Exit codes:
+  0   The traffic is allowed.
+  1   The command has failed.
+  2   The traffic is refused, or the two sides share no network.
+  3   Only a part of the traffic is allowed.
+`;
+
 export function fillRules(command: WeftCommand, cli: Cli): void {
   command
     .command('ls')
@@ -35,9 +45,7 @@ export function fillRules(command: WeftCommand, cli: Cli): void {
     .argument('<from>', 'Service, task, container, address, outside or hosts')
     .argument('<to>', 'Service or task, with optional ports: db, db:5432, db:53/udp or db:ping')
     .addFlags(listFormat())
-    .explain({
-      help: 'Exit code: 0 allowed, 2 refused or no shared network, 3 partly allowed, 1 error',
-    })
+    .explain({ help: CHECK_HELP })
     .action(async (from: string, target: string, { format }: Flags) => {
       const [, to = target, ports] = /^([^:]*):(.*)$/s.exec(target) ?? [];
       const client = cli.client();

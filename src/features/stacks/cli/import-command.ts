@@ -31,8 +31,20 @@ type ImportFlags = Parsed<typeof IMPORT_FLAGS>;
 
 const HELP = `
 Run this command on a manager of the Swarm. It needs no agent, and changes
-nothing in the Swarm. ${STEPS_FILE} lists what was not converted, and the commands
-that move each service and its ports.
+nothing in the Swarm. For each stack, it writes STACK.yaml, an override
+STACK.standby.yaml without tasks, and the configs. ${STEPS_FILE} lists what was not
+converted, and the commands that move each service and its ports. Import all
+services that share a network, or the rest cannot reach the moved ones.
+
+The import converts the services as follows:
+  - Volumes, networks, configs and secrets keep their names, and ports keep
+    their numbers. Subnets are omitted, because the Swarm still uses them.
+  - Secrets become external, because Swarm does not reveal them. So do the
+    objects of other stacks, and those of no stack.
+  - A service db outside a stack becomes standalone_db, and keeps its DNS name.
+  - A constraint on node.id becomes a constraint on the host name. A service
+    whose local volumes are on one host gets such a constraint too.
+  - Jobs get the profile "jobs", so that they do not run again.
 `;
 
 export function fillImport(command: WeftCommand, cli: Cli): void {

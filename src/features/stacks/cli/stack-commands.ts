@@ -8,6 +8,7 @@ import { isStackName } from '../../../protocol/docker/namespace.ts';
 import { PRIVILEGED_SERVICES_LABEL } from '../../../protocol/options/cluster-labels.ts';
 import { planStack } from '../compose/stack-plan.ts';
 import { writeYaml } from '../compose/write-yaml.ts';
+import { DEPLOY_EXPLANATION } from './deploy-help.ts';
 import { StackDeployment } from './stack-deploy.ts';
 import { FILE_FLAGS, type FileFlags, readStackFiles, showWarnings } from './stack-files.ts';
 import { addStackLists } from './stack-lists.ts';
@@ -62,6 +63,7 @@ function addDeployCommand(stack: WeftCommand, cli: Cli): void {
     .description('Deploy a new stack or update an existing stack')
     .argument('<stack>', 'Name of the stack', stackName)
     .addFlags(DEPLOY_FLAGS)
+    .explain(DEPLOY_EXPLANATION)
     .action((name: string, options: DeployOptions) => {
       if (!options.dryRun) return deployStack(cli, name, options);
       const mask = new VariableMask();

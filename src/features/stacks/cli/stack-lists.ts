@@ -55,6 +55,7 @@ export function addStackLists(stack: WeftCommand, cli: Cli, stackName: Parse<str
     .description("Fetch the logs of the stack's services, merged by time")
     .argument('<stack>', 'Name of the stack', stackName)
     .addFlags(LOGS_FLAGS)
+    .explain({ help: 'The lines come in the same order as with "weft service logs".' })
     .action((name: string, options: LogsOptions) => showStackLogs(cli, name, options));
 }
 
