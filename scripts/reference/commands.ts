@@ -45,7 +45,7 @@ function sectionOf(command: WeftCommand): string[] {
   return [
     `## ${fullName(command)}`,
     indented(usageLines(command).join('\n')),
-    `${prose(command.description())}.${aliases.length === 0 ? '' : ` Also ${code(...aliases)}.`}`,
+    `${prose(command.description())}.${aliases.length === 0 ? '' : ` Other names: ${code(...aliases)}.`}`,
     command.parent === null ? '' : overview(subcommands(command)),
     filledTable(
       ['argument', 'meaning', 'default'],
@@ -68,21 +68,24 @@ function flagTables(command: WeftCommand): string[] {
   });
 }
 
-function rowOf(name: string, { description, argChoices, ...rest }: Option | Argument): string[] {
-  const [, stated] = DEFAULT.exec(description) ?? [];
-  const preset = 'presetArg' in rest && rest.presetArg !== undefined ? `${rest.presetArg}` : '';
-  const unnamed = argChoices?.filter(() => !name.includes(argChoices.join('|'))) ?? [];
+function rowOf(name: string, subject: Option | Argument): string[] {
+  const { description, argChoices = [] } = subject;
+  const preset = 'presetArg' in subject ? subject.presetArg : undefined;
   const meaning = [
     prose(description.replace(DEFAULT, '')),
-    unnamed.length === 0 ? [] : `Values: ${code(...unnamed)}`,
-    preset === '' ? [] : `Without a value: ${code(preset)}`,
+    name.includes(argChoices.join('|')) ? [] : `Values: ${code(...argChoices)}`,
+    preset === undefined ? [] : `Without a value: ${code(`${preset}`)}`,
   ];
-  return [code(name), meaning.flat().join('. '), defaultCell(stated, rest.defaultValue)];
+  return [code(name), meaning.flat().join('. '), defaultOf(subject)];
 }
 
-function defaultCell(stated: string | undefined, value: unknown): string {
-  if (stated === undefined) return `${value ?? ''}` === '' ? '' : code(`${value}`);
-  return /^(?!unlimited|random|none|--)\S+$/.test(stated) ? code(stated) : prose(stated);
+function defaultOf({
+  description,
+  defaultValue,
+  defaultValueDescription,
+}: Option | Argument): string {
+  const text = DEFAULT.exec(description)?.[1] ?? defaultValueDescription ?? `${defaultValue ?? ''}`;
+  return /^(?!unlimited$|random$|none$)\S+$/.test(text) ? code(text) : prose(text);
 }
 
 /** Formats a table without its empty columns. Returns '' if it has no rows. */
@@ -92,7 +95,9 @@ function filledTable(head: readonly string[], rows: readonly (readonly string[])
 }
 
 function paragraphs(help: string): string[] {
-  return blocksOf(help).map(({ text, isIndented }) => (isIndented ? indented(text) : prose(text)));
+  return blocksOf(help).map(({ text, isIndented }) =>
+    isIndented && !text.startsWith('- ') ? indented(text) : prose(text),
+  );
 }
 
 function indented(text: string): string {

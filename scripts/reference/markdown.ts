@@ -1,3 +1,5 @@
+import { basename } from 'node:path';
+
 /** Formats a Markdown table. Escapes `|` in the cells. */
 export function table(head: readonly string[], rows: readonly (readonly string[])[]): string {
   const line = (cells: readonly string[]): string =>
@@ -11,9 +13,10 @@ export function code(...names: readonly string[]): string {
 }
 
 /** Pattern of a word that is code: a flag, a path, a variable, or one with a character of syntax. */
-const CODE_WORD = /^--?[a-z]|^[/$.]\w|^\*|[=_*<>{[\\@]|\w:[\w/]|\d\.\.\d|\w\/\w+\/|\d\/\w/;
+const CODE_WORD =
+  /^--?[a-z]|^[/$.]\w|^\*|[=_*<>{[\\@]|\w:[\w/:]|[A-Za-z]\.\w|\d\.\.\d|\w\/\w+\/|\d\/\w/;
 
-/** Converts the plain text of a help or an alert to Markdown. Quoted text becomes code. */
+/** Converts the plain text of a help or an alert to Markdown. Quoted text becomes code, and a page a link. */
 export function prose(text: string): string {
   const marked = text.replaceAll(
     /"([^"]+)"|(?<!\w)'([^']+)'(?!\w)|[^\s"()]+/g,
@@ -21,6 +24,8 @@ export function prose(text: string): string {
       const quoted: string | undefined = double ?? single;
       if (quoted !== undefined) return code(quoted);
       const [, bare = '', punctuation] = /^(.*?)([.,;:]*)$/.exec(word) ?? [];
+      if (/^docs\/reference\/[\w-]+\.md$/.test(bare))
+        return `[${bare}](${basename(bare)})${punctuation}`;
       return CODE_WORD.test(bare) ? `${code(bare)}${punctuation}` : word;
     },
   );

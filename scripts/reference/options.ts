@@ -23,7 +23,8 @@ export function generate(holder: OptionHolder): string {
 
 /** Formats the quoted values, flags and examples of a help text as code. */
 function marked(text: string): string {
-  return text
-    .replaceAll(/"(.*?)"/g, '`$1`')
-    .replaceAll(/--[\w-]+|\S*\w(?:=|:\w|\[)\S*[^\s,;]|\S*\w\.\.\w+/g, '`$&`');
+  return text.replaceAll(
+    /"(.*?)"|--[\w-]+|\S*\w(?:=|:\w|\[)\S*[^\s,;]|\S*\w\.\.\w+/g,
+    (word, quoted: string | undefined) => code(quoted ?? word),
+  );
 }

@@ -40,6 +40,7 @@ test('a default has its own column, and the accepted values follow the meaning',
   t.match(rows.get('--restart-condition <condition>'), [/Values: `none`, .*`any`$/, /^`any`$/]);
   t.match(rows.get('--mode <mode>'), [/`global-job`$/, /^`replicated`$/]);
   t.equal(rows.get('--network <network>')?.[1], '');
+  t.equal(rowsOf('weft agent').get('--hostname <name>')?.[1], "the host's name");
 });
 
 test('every flag of `service create` and `service update` has a subject', async (t) => {
@@ -83,8 +84,9 @@ test('`--help` prints nothing after the flags that the page lacks', async (t) =>
     const after = printed.slice(command.helpInformation().length).trim();
     t.equal(after, help.trim() + pointer, fullName(command));
     for (const { text, isIndented } of blocksOf(help)) {
+      const forms = [prose(text), ...(isIndented ? [text.replace(/^/gm, '    ')] : [])];
       t.ok(
-        PAGE.includes(isIndented ? text.replace(/^/gm, '    ') : prose(text)),
+        forms.some((form) => PAGE.includes(form)),
         text.slice(0, 30),
       );
     }

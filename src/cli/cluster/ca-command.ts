@@ -4,7 +4,7 @@ import type { AgentClient } from '../common/agent-client.ts';
 import { refused, usageError } from '../common/cli-error.ts';
 import type { Cli, WeftCommand } from '../common/command.ts';
 import type { Node, Swarm } from '../common/docker-types.ts';
-import { flag, type Parsed } from '../common/flags.ts';
+import { flag, type Parsed, withoutDefault } from '../common/flags.ts';
 import { readPem } from '../common/input-file.ts';
 import type { Terminal } from '../common/terminal.ts';
 import { nonEmpty } from '../common/values.ts';
@@ -21,8 +21,8 @@ const CA_FLAGS = [
     'PEM file of the new root CA certificate (default: generate one)',
     nonEmpty,
   ),
-  flag('--ca-key <file>', 'PEM file of the new root CA key', nonEmpty),
-  CERT_EXPIRY,
+  flag('--ca-key <file>', 'PEM file with the private key for --ca-cert', nonEmpty),
+  withoutDefault(CERT_EXPIRY),
   EXTERNAL_CA,
   flag('-q, --quiet', 'Suppress progress output'),
   flag('-d, --detach', 'Exit immediately instead of waiting for the root rotation to converge'),

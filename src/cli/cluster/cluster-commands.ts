@@ -5,7 +5,7 @@ import { MANAGER_PORT } from '../../protocol/manager-port.ts';
 import { parseBoolean } from '../../protocol/options/host-config-values.ts';
 import { refused, usageError } from '../common/cli-error.ts';
 import type { Cli, WeftCommand } from '../common/command.ts';
-import { choice, flag, type Parsed } from '../common/flags.ts';
+import { choice, flag, type Parsed, withoutDefault } from '../common/flags.ts';
 import {
   addressOrInterface,
   hostAndPort,
@@ -47,7 +47,7 @@ export const DATA_PATH_ADDR = flag(
 const JOIN_FLAGS = [
   flag(
     '--token <token>',
-    'Join token of the cluster, from "weft join-token"',
+    'Join token of the cluster, from "weft join-token" (required)',
     nonEmpty,
   ).makeOptionMandatory(),
   ADVERTISE_ADDR,
@@ -68,7 +68,10 @@ const AUTOLOCK = choice(
 
 export function fillUpdate(command: WeftCommand, cli: Cli): void {
   command
-    .addFlags(SWARM_FLAGS, AUTOLOCK, CERT_EXPIRY, SWITCH_FLAGS)
+    .addFlags([...SWARM_FLAGS, AUTOLOCK, CERT_EXPIRY, ...SWITCH_FLAGS].map(withoutDefault))
+    .explain({
+      help: 'A setting that you omit keeps its value. "weft init --help" shows the defaults.',
+    })
     .action((settings: ClusterSettings) => updateCluster(cli, settings));
 }
 

@@ -23,11 +23,11 @@ export const EXTERNAL_CA = unsupported(
   'weft signs the certificates of its nodes itself',
 );
 
-export const AVAILABILITY = choice('--availability <mode>', 'Availability of the node', [
-  'active',
-  'pause',
-  'drain',
-]);
+export const AVAILABILITY = choice(
+  '--availability <mode>',
+  'Whether the node takes tasks: a paused node keeps its tasks but gets no new ones, and a drained node loses them (default: active)',
+  ['active', 'pause', 'drain'],
+);
 
 export const CERT_EXPIRY = flag(
   '--cert-expiry <duration>',
@@ -63,7 +63,7 @@ export type ClusterSettings = Parsed<[...typeof SWARM_FLAGS, typeof CERT_EXPIRY]
 
 function settingFlag(row: ClusterOption): Flag {
   if (row.choices !== undefined) {
-    const option = choice(row.flag, row.help, row.choices);
+    const option = choice(row.flag, helpOf(row), row.choices);
     return option.optional ? option.preset('on') : option;
   }
   return flag(row.flag, helpOf(row), textOf(row));

@@ -47,7 +47,7 @@ const COLUMNS: Readonly<Record<ContentKind, readonly Column[]>> = {
 
 const NOW_FLAG = flag(
   '--now',
-  "Stop serving the secret's certificate at once, also after its removal",
+  "Make the HTTP proxy stop serving the secret's certificate at once; also works for a secret that is already removed",
 );
 
 export function fillSecret(command: WeftCommand, cli: Cli): void {

@@ -31,7 +31,11 @@ const FILTER_VALUES = {
 };
 
 const EVENTS_FLAGS = [
-  flag('--since <time>', 'Show events since a timestamp or a relative time (10m)', pastTime),
+  flag(
+    '--since <time>',
+    'Also show past events since this time, such as 2026-01-31T12:00:00Z or 10m',
+    pastTime,
+  ),
   flag('--until <time>', 'Show events until this time, and then exit', pastTime),
   filterOption([...Object.keys(FILTER_VALUES), 'label', ...OBJECTS], undefined, FILTER_VALUES),
   formatOption(['json'], 'json (one object per line)'),

@@ -55,7 +55,7 @@ const INIT_FLAGS = [
   choice('--gossip-encryption <on|off>', 'Encrypt gossip traffic (default: on)', ['on', 'off']),
   choice(
     '--gossip-profile <profile>',
-    'Timing profile for gossip and failure detection (default: lan)',
+    'Timing of gossip and failure detection: "wan" is slower than "lan", and "local" is faster (default: lan)',
     ['lan', 'wan', 'local'],
   ),
   choice('--gossip-compression <on|off>', 'Compress gossip traffic (default: on)', ['on', 'off']),
@@ -87,7 +87,7 @@ const INIT_FLAGS = [
     '--unlock-key <key>',
     'Passphrase or unlock key of the backup; "-" prompts for it, or with "--restore -" reads the first line',
   ),
-  flag('--force-new-cluster', 'Recover from a lost quorum with this manager as the only one'),
+  flag('--force-new-cluster', 'Recover from a lost quorum, with this node as the only manager'),
 ];
 type InitOptions = Parsed<typeof INIT_FLAGS>;
 

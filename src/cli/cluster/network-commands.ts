@@ -37,15 +37,23 @@ const RAW_FIELDS = { network_id: 'ID', name: 'Name', driver: 'Driver', scope: 'S
 
 const DEFAULT_FLAGS = [
   flag('--deny-by-default', 'Refuse the flows that no traffic rule allows'),
-  flag('--trial', 'With --deny-by-default, only count those flows'),
+  flag('--trial', 'With --deny-by-default: only count the flows that it would refuse'),
 ];
 type DefaultFlags = Parsed<typeof DEFAULT_FLAGS>;
 
-const ATTACHABLE_FLAG = flag('--attachable', 'Allow standalone containers to attach');
+const ATTACHABLE_FLAG = flag(
+  '--attachable',
+  'Allow containers that belong to no service to join the network',
+);
 const UPDATE_FLAGS = [ATTACHABLE_FLAG, ...DEFAULT_FLAGS];
 
 const CREATE_FLAGS = [
-  flag('-d, --driver <driver>', 'Driver to manage the network', nonEmpty, 'overlay'),
+  flag(
+    '-d, --driver <driver>',
+    `Network driver: "overlay" spans the cluster, and others, such as "bridge", belong to this host's Docker Engine`,
+    nonEmpty,
+    'overlay',
+  ),
   flag('--ipv6', 'Enable IPv6 in addition to IPv4'),
   commaList(
     '--subnet <cidr>',
@@ -60,8 +68,11 @@ const CREATE_FLAGS = [
   commaList('--ip-range <cidr>', 'Allocate addresses from this sub-range of a subnet', subnet),
   repeatable('--aux-address <name=ip>', 'Reserved address that weft does not assign', auxAddress),
   ATTACHABLE_FLAG,
-  flag('--internal', 'Restrict external access to the network'),
-  flag('--ingress', 'Create the routing-mesh network'),
+  flag(
+    '--internal',
+    'Give the network no route out of the cluster; published ports and hosts can still reach it',
+  ),
+  flag('--ingress', 'Create the ingress network, which carries the traffic of published ports'),
   repeatable('--label <name=value>', 'Set a label on the network', label),
   repeatable(
     '-o, --opt <name=value>',
@@ -77,10 +88,14 @@ const CREATE_FLAGS = [
  */
 const ENGINE_FLAGS = [
   flag('--ipv4', 'Enable IPv4 (default: true)'),
-  flag('--scope <scope>', 'Scope of the network', nonEmpty),
+  flag(
+    '--scope <scope>',
+    'Scope of the network, such as "local" for this host only (default: the scope of the driver)',
+    nonEmpty,
+  ),
   flag('--ipam-driver <driver>', 'Driver that manages the addresses', nonEmpty, 'default'),
   repeatable('--ipam-opt <name=value>', 'Set an option of the IPAM driver', label),
-  flag('--config-only', 'Create a network that only holds a configuration'),
+  flag('--config-only', 'Create a network that only holds a configuration for --config-from'),
   flag('--config-from <network>', 'Copy the configuration of this network', nonEmpty),
 ];
 type CreateOptions = Parsed<typeof CREATE_FLAGS | typeof ENGINE_FLAGS>;

@@ -8,7 +8,7 @@ import { refused, usageError } from '../common/cli-error.ts';
 import { type Cli, forEachTarget, type WeftCommand, withFound } from '../common/command.ts';
 import type { Node, NodeSpec, SystemInfo } from '../common/docker-types.ts';
 import { filterOption, toFilters } from '../common/filters.ts';
-import { choice, flag, type Parsed, repeatable } from '../common/flags.ts';
+import { choice, flag, type Parsed, repeatable, withoutDefault } from '../common/flags.ts';
 import { duration, label, nonEmpty, type Pair } from '../common/values.ts';
 import { changeSpec } from '../common/version-conflicts.ts';
 import { DETACH_FLAG } from '../common/wait-flags.ts';
@@ -57,8 +57,11 @@ const RAW_FIELDS = {
 };
 
 const UPDATE_FLAGS = [
-  AVAILABILITY,
-  choice('--role <role>', 'Role of the node', ['worker', 'manager']),
+  withoutDefault(AVAILABILITY),
+  choice('--role <role>', 'Promote the node to manager, or demote it to worker', [
+    'worker',
+    'manager',
+  ]),
   repeatable('--label-add <name=value>', 'Add or update a node label', label),
   repeatable('--label-rm <name>', 'Remove a node label', nonEmpty),
   flag(

@@ -135,7 +135,9 @@ class WeftHelp extends Help {
     const isEmptyList = Array.isArray(defaultValue) && defaultValue.length === 0;
     const text = isEmptyList ? option.description : super.optionDescription(option);
     // Merge adjacent notes into one pair of parentheses: (default: vip; choices: …).
-    return text.replaceAll(/\) \((?=choices|repeatable)/g, '; ');
+    return text
+      .replaceAll(/\) \((?=choices|repeatable)/g, '; ')
+      .replace(', preset: ', '; without a value: ');
   }
 }
 

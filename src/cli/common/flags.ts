@@ -105,9 +105,21 @@ export function copyOf<T extends Option>(option: T): T {
   return Object.assign(Object.create(Object.getPrototypeOf(option)), option);
 }
 
-/** Returns the help of an option's flag, with the default. */
-export function helpOf({ help, default: usual }: OptionRow): string {
-  return usual === undefined ? help : `${help} (default: ${usual})`;
+/** Copies a flag without the default in its help, for a command in which omitting it changes nothing. */
+export function withoutDefault<T extends Option>(option: T): T {
+  const description = option.description.replace(/ \(default: [^)]*\)/, '');
+  return Object.assign(copyOf(option), { description });
+}
+
+/** Returns the help of an option's flag, with the range of a number and with the default. */
+export function helpOf(row: OptionRow): string {
+  const help = helpWithRange(row);
+  return row.default === undefined ? help : `${help} (default: ${row.default})`;
+}
+
+export function helpWithRange({ help, expected }: OptionRow): string {
+  const [, range] = /^a [a-z ]+ from (\S+ to \S+)/.exec(expected) ?? [];
+  return range === undefined ? help : `${help}. Values: ${range}`;
 }
 
 /** Returns the text that parsed flags give to an option's label. A bare flag means `on`. */

@@ -58,15 +58,18 @@ const HOST_FLAGS = [
   ),
   flag(
     '--kubernetes-node <name>',
-    "Node whose pods the agent watches, with its own pod's service account",
+    'Name of the Kubernetes node whose pods the agent watches, with the service account of its own pod',
   ),
-  flag('--standby', 'Wait until the running agent exits, then take over'),
+  flag('--standby', 'Wait until the running agent of this host exits, then take over'),
   flag('--ready-file <path>', 'File that exists while the agent is ready or stands by'),
   flag(
     '--rollout-pod <namespace/name>',
     "The agent's own pod in a DaemonSet; implies --standby, which then counts as ready only while the updated pods of other nodes work",
   ),
-  flag('--rollout-hold <seconds>', 'Time for which those pods must work').default('10'),
+  flag(
+    '--rollout-hold <seconds>',
+    'With --rollout-pod: time for which the updated pods of other nodes must work',
+  ).default('10'),
 ];
 
 const NETWORK_FLAGS = [
@@ -85,7 +88,7 @@ const NETWORK_FLAGS = [
   ).default('4789'),
   flag(
     '--packet-threads <number>',
-    'Number of packet threads (default: depends on the number of CPU cores)',
+    'Number of threads that forward packets in userspace, from 1 to 8 (default: 1 below four CPU cores, 2 below eight, and otherwise 4)',
   ),
   flag(
     '--priority <auto|off>',
@@ -93,7 +96,7 @@ const NETWORK_FLAGS = [
   ).default('auto'),
   flag(
     '--forward-guard <auto|on|off>',
-    'Drop forwarded packets that no program has asked for; "off" lets this host be a router',
+    'Keep this host from routing packets that belong to no container, pod or NAT rule; "auto" does so unless the host routed before, and "off" lets it be a router',
   ).default('auto'),
   flag(
     '--mark-mask <bits>',
@@ -112,10 +115,14 @@ const NETWORK_FLAGS = [
     '--fast-path-port <port>',
     "UDP port for VXLAN traffic of the fast path (default: the cluster's data path port plus one)",
   ),
-  flag('--max-connections <n>', 'Size of the connection table and of the fast path').default(
-    '262144',
-  ),
-  flag('--recorder <size|off>', 'Memory for the packet headers of the last minute').default('4MiB'),
+  flag(
+    '--max-connections <n>',
+    'Number of connections that the connection table and the fast path hold, from 1024 to 4194304',
+  ).default('262144'),
+  flag(
+    '--recorder <size|off>',
+    'Memory for the recent packet headers that "weft capture --since" fetches, from 1MiB to 64MiB',
+  ).default('4MiB'),
   flag(
     '--metrics-addr <host:port>',
     'Address of the Prometheus metrics endpoint; "none" disables it',
@@ -182,13 +189,16 @@ const JOIN_FLAGS = [
     'External etcd for the cluster that --init or --init-node creates; a leader with its state in a file moves it there',
     etcdEndpoint,
   ),
-  flag('--init-etcd-prefix <text>', "Prefix of the cluster's keys in that etcd (default: weft/)"),
+  flag(
+    '--init-etcd-prefix <text>',
+    "Prefix of the cluster's keys in the etcd of --init-etcd (default: weft/)",
+  ),
   flag(
     '--init-etcd-cacert <path>',
-    "CA certificate that verifies that etcd (default: the system's CAs)",
+    "CA certificate that verifies the etcd of --init-etcd (default: the system's CAs)",
   ),
-  flag('--init-etcd-cert <path>', 'Client certificate for that etcd'),
-  flag('--init-etcd-key <path>', 'Private key of that client certificate'),
+  flag('--init-etcd-cert <path>', 'Client certificate for the etcd of --init-etcd'),
+  flag('--init-etcd-key <path>', 'Private key for --init-etcd-cert'),
   repeatable(
     '--join <host[:port]>',
     'Manager to join if this host has never been in a cluster (default: --init-node)',
@@ -205,10 +215,10 @@ const NOMAD_FLAGS = [
     '--nomad-addr <url>',
     "HTTP API of this host's Nomad agent; allocations then get connections only while their checks pass and Nomad does not stop them",
   ),
-  flag('--nomad-token-file <path>', 'File with an ACL token that has the capability read-job'),
+  flag('--nomad-token-file <path>', 'File with a Nomad ACL token that has the capability read-job'),
   flag('--nomad-ca-file <path>', "File with the CA of Nomad's certificate (default: public CAs)"),
   flag('--nomad-cert-file <path>', 'File with a client certificate for Nomad'),
-  flag('--nomad-key-file <path>', 'File with the key of that certificate'),
+  flag('--nomad-key-file <path>', 'File with the private key for --nomad-cert-file'),
 ];
 
 /** Defines the flags of `weft agent`. Each flag after `--check` is also a setting of the file. */

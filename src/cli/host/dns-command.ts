@@ -13,7 +13,11 @@ const DNS_FLAGS = [
     "Query the DNS server of this network (default: the agent's DNS server for this host)",
     nonEmpty,
   ),
-  flag('--type <type>', `Record type: ${TYPES.join(', ')}`, recordType),
+  flag(
+    '--type <type>',
+    `Record type: ${TYPES.join(', ')} (default: A and AAAA, PTR for an address, or SRV for a name that begins with an underscore)`,
+    recordType,
+  ),
   flag('--json', 'Print one JSON object per response'),
 ];
 type DnsFlags = Parsed<typeof DNS_FLAGS>;

@@ -5,7 +5,7 @@ import { isProcessRuntime, toServiceSpec } from '../spec/create-spec.ts';
 import { readEnvironmentFiles } from '../spec/environment-flags.ts';
 import { withFiles } from '../spec/file-flags.ts';
 import { bySubject } from '../spec/flag-subjects.ts';
-import { withHostOptions } from '../spec/host-flags.ts';
+import { HOST_OPTIONS_HELP, withHostOptions } from '../spec/host-flags.ts';
 import { ImageResolver, toImageOptions } from '../spec/image-resolver.ts';
 import { withNetworks } from '../spec/network-flags.ts';
 import { withRules } from '../spec/rule-flags.ts';
@@ -19,9 +19,10 @@ export function addCreateCommand(service: WeftCommand, cli: Cli): void {
       '[options] IMAGE [COMMAND] [ARG...]\n' +
         '       weft service create [options] --runtime process COMMAND [ARG...]',
     )
-    .argument('[argv...]', 'Image and optional command; with --runtime process, only the command')
+    .argument('[argv...]', 'Image and optional command; with "--runtime process", only the command')
     .passThroughOptions()
     .addFlags(bySubject(CREATE_FLAGS))
+    .explain({ help: HOST_OPTIONS_HELP })
     .action((argv: string[], options: CreateFlags) => createService(cli, argv, options));
 }
 

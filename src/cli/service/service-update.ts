@@ -9,7 +9,7 @@ import { changeSpec } from '../common/version-conflicts.ts';
 import { WAIT_CANARY_FLAG, WAIT_FLAGS, type WaitFlags } from '../common/wait-flags.ts';
 import { fileFlag, withFiles } from '../spec/file-flags.ts';
 import { bySubject } from '../spec/flag-subjects.ts';
-import { HOST_CHANGE_FLAGS, withHostOptions } from '../spec/host-flags.ts';
+import { HOST_CHANGE_FLAGS, HOST_OPTIONS_HELP, withHostOptions } from '../spec/host-flags.ts';
 import { IMAGE_FLAGS, ImageResolver, toImageOptions } from '../spec/image-resolver.ts';
 import { networkFlag, withNetworks } from '../spec/network-flags.ts';
 import { RULE_CHANGE_FLAGS, withRules } from '../spec/rule-flags.ts';
@@ -20,11 +20,23 @@ import { refuseAutoscaled } from './scaling-display.ts';
 import { type WaitTarget, waitForServices } from './service-progress.ts';
 
 const UPDATE_FLAGS = [
-  repeatable('--network-add <network>', 'Attach the service to a network', networkFlag),
+  repeatable(
+    '--network-add <network>',
+    'Attach the service to a network, such as backend or name=backend,alias=db',
+    networkFlag,
+  ),
   repeatable('--network-rm <network>', 'Detach the service from a network', nonEmpty),
-  repeatable('--secret-add <secret>', 'Add a secret to the tasks', fileFlag),
+  repeatable(
+    '--secret-add <secret>',
+    'Give the tasks a secret as a file: NAME, or source=NAME with optional target=FILE, uid=0, gid=0 and mode=0444',
+    fileFlag,
+  ),
   repeatable('--secret-rm <secret>', 'Remove a secret from the tasks', nonEmpty),
-  repeatable('--config-add <config>', 'Add a config to the tasks', fileFlag),
+  repeatable(
+    '--config-add <config>',
+    'Give the tasks a config as a file, in the syntax of --secret-add',
+    fileFlag,
+  ),
   repeatable('--config-rm <config>', 'Remove a config from the tasks', nonEmpty),
   flag('--rollback', 'Revert the service to its previous spec'),
   flag('--continue', 'End the canary of an update, and replace the old tasks'),
@@ -36,6 +48,13 @@ const UPDATE_FLAGS = [
   WAIT_CANARY_FLAG,
 ];
 type UpdateOptions = Parsed<typeof UPDATE_FLAGS> & ChangeFlags;
+
+const UPDATE_HELP = `
+A setting that you omit keeps its value. "weft service create --help" shows the
+defaults.
+
+${HOST_OPTIONS_HELP}
+`;
 
 export function addUpdateCommands(service: WeftCommand, cli: Cli): void {
   addUpdateCommand(service, cli);
@@ -62,7 +81,8 @@ function addUpdateCommand(service: WeftCommand, cli: Cli): void {
     .command('update')
     .description('Update a service')
     .argument('<service>', 'Name or ID')
-    .addFlags(bySubject(UPDATE_FLAGS));
+    .addFlags(bySubject(UPDATE_FLAGS))
+    .explain({ help: UPDATE_HELP });
   update.action(async (reference: string, options: UpdateOptions) => {
     if (options.rollback === true) {
       refuseOtherFlags(update, 'rollback');

@@ -8,10 +8,13 @@ import { splitWords } from '../common/words.ts';
 
 /** Flags of both `service create` and `service update`. An empty value selects the default. */
 export const CONTAINER_FLAGS = [
-  flag('-u, --user <user>', 'Username or UID (format: <name|uid>[:<group|gid>])'),
+  flag(
+    '-u, --user <user>',
+    "User and optional group of the tasks, by name or ID, such as www or 1000:1000 (default: the image's user, or root for a process)",
+  ),
   flag('-w, --workdir <directory>', 'Working directory of the tasks'),
   flag('--hostname <name>', 'Hostname of the tasks'),
-  flag('--entrypoint <command line>', 'Overwrite the default ENTRYPOINT of the image', splitWords),
+  flag('--entrypoint <command line>', 'Replace the ENTRYPOINT of the image', splitWords),
   flag('--stop-signal <signal>', 'Signal to stop a task (default: SIGTERM)'),
   flag(
     '--stop-grace-period <duration>',
@@ -21,11 +24,30 @@ export const CONTAINER_FLAGS = [
   flag('--init', 'Run an init process that forwards signals and reaps processes'),
   flag('--read-only', "Mount the container's root filesystem as read only"),
   flag('-t, --tty', 'Allocate a pseudo-TTY'),
-  flag('--oom-score-adj <n>', "Tune the container's OOM preferences (-1000 to 1000)", oomScore),
-  repeatable('--cap-add <capability>', 'Add a Linux capability', nonEmpty),
-  repeatable('--cap-drop <capability>', 'Drop a Linux capability', nonEmpty),
-  flag('--log-driver <driver>', 'Logging driver for the service'),
-  repeatable('--log-opt <name=value>', 'Logging driver option', label),
+  flag(
+    '--oom-score-adj <n>',
+    'Make the kernel less or more likely to kill a task when memory runs out, from -1000 to 1000 (default: 0)',
+    oomScore,
+  ),
+  repeatable(
+    '--cap-add <capability>',
+    'Add a Linux capability, such as NET_ADMIN, or ALL',
+    nonEmpty,
+  ),
+  repeatable(
+    '--cap-drop <capability>',
+    'Drop a Linux capability, such as NET_RAW, or ALL',
+    nonEmpty,
+  ),
+  flag(
+    '--log-driver <driver>',
+    "Logging driver of the containers, such as json-file or journald (default: the engine's driver)",
+  ),
+  repeatable(
+    '--log-opt <name=value>',
+    'Set an option of --log-driver, such as max-size=10m',
+    label,
+  ),
   windowsOnly('--isolation <mode>'),
   windowsOnly('--credential-spec <spec>'),
 ];

@@ -28,7 +28,7 @@ export const CREATE_FLAGS = [
   ),
   choice(
     '--mode <mode>',
-    'Service mode; the global modes run one task on every node',
+    'Service mode; the global modes run one task on every node, and the tasks of a job run until they complete',
     SERVICE_MODES,
   ).default('replicated'),
   flag(
@@ -36,7 +36,11 @@ export const CREATE_FLAGS = [
     'Number of job tasks to run concurrently (default: equal to --replicas)',
     integer(1),
   ),
-  repeatable('--network <network>', 'Attach the service to a network', networkFlag),
+  repeatable(
+    '--network <network>',
+    'Attach the service to a network, such as backend or name=backend,alias=db',
+    networkFlag,
+  ),
   repeatable(
     '-p, --publish <port>',
     'Publish a port, such as 8080:80, 53:53/udp, 127.0.0.1:5432:5432, 8080:80,from=10.0.0.0/8,on=eth1 or published=8080,target=80,protocol=udp,mode=host',
@@ -50,12 +54,12 @@ export const CREATE_FLAGS = [
   repeatable('-l, --label <name=value>', 'Set a label on the service', label),
   repeatable(
     '--constraint <expression>',
-    'Placement constraint, such as node.role==worker',
+    'Run tasks only on matching nodes, such as node.role==worker or node.labels.zone!=a',
     constraint,
   ),
   repeatable(
     '--placement-pref <preference>',
-    'Placement preference, such as spread=node.labels.zone',
+    'Spread the tasks evenly over the values of a label, such as spread=node.labels.zone',
     spread,
   ),
   flag(
@@ -71,9 +75,21 @@ export const CREATE_FLAGS = [
     'Set an environment variable; a name alone takes the value from your environment',
     environmentVariable,
   ),
-  repeatable('--env-file <file>', 'Read in a file of environment variables', nonEmpty),
-  repeatable('--secret <secret>', 'Expose a secret to the tasks as a file', fileFlag),
-  repeatable('--config <config>', 'Expose a config to the tasks as a file', fileFlag),
+  repeatable(
+    '--env-file <file>',
+    'Read environment variables from a file with lines NAME=VALUE',
+    nonEmpty,
+  ),
+  repeatable(
+    '--secret <secret>',
+    'Give the tasks a secret as the file /run/secrets/NAME: NAME, or source=NAME with optional target=FILE, uid=0, gid=0 and mode=0444',
+    fileFlag,
+  ),
+  repeatable(
+    '--config <config>',
+    'Give the tasks a config as the file /NAME, in the syntax of --secret',
+    fileFlag,
+  ),
   ...CONTAINER_FLAGS,
   ...CONTAINER_LIST_FLAGS,
   ...RESTART_FLAGS,

@@ -8,7 +8,7 @@ import { duration, integer } from '../common/values.ts';
 export const HEALTH_FLAGS = [
   flag(
     '--health-cmd <command line>',
-    "Command to run to check health; '' uses the image's command",
+    'Shell command that exits with 0 while a task is healthy; an empty value selects the HEALTHCHECK of the image',
   ),
   flag('--health-interval <duration>', 'Time between health checks (default: 30s)', duration),
   flag(
@@ -31,7 +31,7 @@ export const HEALTH_FLAGS = [
     'Time between health checks during the start period (default: 5s)',
     duration,
   ),
-  flag('--no-healthcheck', 'Disable any container-specified HEALTHCHECK'),
+  flag('--no-healthcheck', 'Disable the health check, also the HEALTHCHECK of the image'),
 ];
 export type HealthFlags = Parsed<typeof HEALTH_FLAGS>;
 

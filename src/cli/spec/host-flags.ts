@@ -41,6 +41,9 @@ const SHARED_FLAGS = [
   repeatable(gpus.flag, gpus.help, gpuRequests),
 ];
 
+export const HOST_OPTIONS_HELP =
+  'Host options other than --shm-size need "weft update --privileged-services on".';
+
 export const HOST_FLAGS = [
   ...SHARED_FLAGS,
   repeatable(deviceList.flag, deviceList.help, device),
@@ -49,9 +52,13 @@ export const HOST_FLAGS = [
 
 export const HOST_CHANGE_FLAGS = [
   ...SHARED_FLAGS,
-  repeatable('--device-add <device>', 'Add or update a host device', device),
+  repeatable('--device-add <device>', 'Add or update a host device, such as /dev/fuse', device),
   repeatable('--device-rm <device>', 'Remove a host device by its path', device),
-  repeatable('--security-opt-add <option>', 'Add or update a security option', securityOption),
+  repeatable(
+    '--security-opt-add <option>',
+    'Add or update a security option as for docker run, such as no-new-privileges',
+    securityOption,
+  ),
   repeatable('--security-opt-rm <name[=value]>', 'Remove a security option', nonEmpty),
 ];
 

@@ -11,7 +11,7 @@ import {
 } from '../../protocol/options/service-policies.ts';
 import { usageError } from '../common/cli-error.ts';
 import type { ServiceSpec } from '../common/docker-types.ts';
-import { type Flag, flag, helpOf, labelText } from '../common/flags.ts';
+import { type Flag, flag, helpOf, helpWithRange, labelText } from '../common/flags.ts';
 import { integer } from '../common/values.ts';
 
 /** Parsed flags for policies, as far as code names them. */
@@ -25,7 +25,7 @@ export interface PolicyFlags {
 export function policyFlags(kind: 'create' | 'update'): Flag[] {
   const flags = POLICY_ROWS.filter((row) => row !== POLICIES.replicas).map((row) => {
     if (!row.flag.includes('<')) return flag(row.flag, row.help);
-    const help = kind === 'create' ? helpOf(row) : `${row.help}; none resets`;
+    const help = kind === 'create' ? helpOf(row) : `${helpWithRange(row)}; "none" resets it`;
     return flag(row.flag, help, (text, previous: string | undefined) =>
       checked(row, row === POLICIES.weights && previous ? `${previous},${text}` : text),
     );

@@ -14,15 +14,39 @@ type Reservations = Required<NonNullable<ResourceRequirements['Reservations']>>;
 
 /** Limits and reservations. A value of 0 means none. */
 const SHARED_FLAGS = [
-  flag('--limit-cpu <number>', 'CPU limit of a task, such as 0.5', processors),
-  flag('--limit-memory <bytes>', 'Memory limit of a task, such as 512m', bytes),
-  flag('--limit-pids <n>', 'Maximum number of processes in a task (0 for unlimited)', integer(0)),
-  flag('--reserve-cpu <number>', 'CPU reservation of a task', processors),
-  flag('--reserve-memory <bytes>', 'Memory reservation of a task', bytes),
-  flag('--memory-swap <bytes>', 'Swap limit of a task (-1 for unlimited)', swapBytes),
+  flag(
+    '--limit-cpu <number>',
+    'Number of CPUs that a task may use, such as 0.5; 0 for no limit (default: 0)',
+    processors,
+  ),
+  flag(
+    '--limit-memory <bytes>',
+    'Memory that a task may use, such as 512m; 0 for no limit (default: 0)',
+    bytes,
+  ),
+  flag(
+    '--limit-pids <n>',
+    'Maximum number of processes in a task; 0 for no limit (default: 0)',
+    integer(0),
+  ),
+  flag(
+    '--reserve-cpu <number>',
+    'Number of CPUs that a node must have unreserved for a task, such as 0.5 (default: 0)',
+    processors,
+  ),
+  flag(
+    '--reserve-memory <bytes>',
+    'Memory that a node must have unreserved for a task, such as 512m (default: 0)',
+    bytes,
+  ),
+  flag(
+    '--memory-swap <bytes>',
+    'Swap that a task may use besides --limit-memory, such as 1g; -1 for no limit',
+    swapBytes,
+  ),
   flag(
     '--memory-swappiness <n>',
-    "Tune memory swappiness (0 to 100, or -1 for the host's setting)",
+    "Tendency of the kernel to swap a task's memory, from 0 to 100; -1 for the host's setting (default: -1)",
     swappiness,
   ),
 ];
@@ -31,7 +55,7 @@ export const RESOURCE_FLAGS = [
   ...SHARED_FLAGS,
   repeatable(
     '--generic-resource <kind=n>',
-    'Generic resources reserved for a task, such as gpu=2',
+    'Reserve for each task a resource that nodes advertise, such as gpu=2',
     genericResource,
   ),
 ];
@@ -40,7 +64,7 @@ export const RESOURCE_CHANGE_FLAGS = [
   ...SHARED_FLAGS,
   repeatable(
     '--generic-resource-add <kind=n>',
-    'Add or update a generic resource reservation',
+    'Add or update the reservation of a resource that nodes advertise, such as gpu=2',
     genericResource,
   ),
   repeatable('--generic-resource-rm <kind>', 'Remove a generic resource reservation', nonEmpty),

@@ -42,20 +42,24 @@ function policyFlags(kind: RolloutKind, noun: string, actions: readonly string[]
       `Maximum number of tasks that ${noun} replaces simultaneously; 0 for all (default: 1)`,
       integer(0),
     ),
-    flag(`--${kind}-delay <duration>`, `Delay between task ${kind}s (default: 0s)`, duration),
+    flag(
+      `--${kind}-delay <duration>`,
+      `Delay before ${noun} replaces the next task (default: 0s)`,
+      duration,
+    ),
     flag(
       `--${kind}-monitor <duration>`,
-      `Duration after each task ${kind} to monitor for failure (default: 5s)`,
+      `Time after a new task's start in which its failure counts against the ${kind} (default: 5s)`,
       duration,
     ),
     flag(
       `--${kind}-max-failure-ratio <ratio>`,
-      `Failure rate to tolerate during ${noun}, from 0 to 1 (default: 0)`,
+      `Share of the tasks that may fail before ${noun} counts as failed, from 0 to 1 (default: 0)`,
       ratio,
     ),
     choice(
       `--${kind}-failure-action <action>`,
-      `Action on ${kind} failure (default: pause)`,
+      `Action when ${noun} has failed (default: pause)`,
       actions,
     ),
     choice(
@@ -101,7 +105,7 @@ function policyOf(
 export const RESTART_FLAGS = [
   choice(
     '--restart-condition <condition>',
-    'Restart a task when this condition is met (default: any)',
+    'Replace a task that has exited: never, only after a failure, or always (default: any)',
     ['none', 'on-failure', 'any'],
   ),
   flag('--restart-delay <duration>', 'Delay between restart attempts (default: 5s)', duration),
@@ -112,7 +116,7 @@ export const RESTART_FLAGS = [
   ),
   flag(
     '--restart-window <duration>',
-    'Window in which restarts count toward --restart-max-attempts',
+    'Window in which restarts count toward --restart-max-attempts (default: unlimited)',
     duration,
   ),
 ];

@@ -44,7 +44,7 @@ type Rules = readonly TrafficRule[];
 export const RULE_FLAGS = [
   rulesFlag(RULE_OPTIONS.allowFrom.flag, RULE_OPTIONS.allowFrom.help),
   rulesFlag(RULE_OPTIONS.denyFrom.flag, RULE_OPTIONS.denyFrom.help),
-  flag('--trial', 'Only count the flows that the given rules would refuse'),
+  flag('--trial', 'Put the given rules on trial: only count the flows that they would refuse'),
 ];
 
 export const RULE_CHANGE_FLAGS = [

@@ -1,10 +1,9 @@
-import { Option } from 'commander';
 import { incremented } from '../../core/int64.ts';
 import { RUNTIME_LABEL } from '../../protocol/options/runtimes.ts';
 import { refused } from '../common/cli-error.ts';
 import { definedFields } from '../common/defined-fields.ts';
 import type { ContainerSpec, ServiceSpec, TaskSpec } from '../common/docker-types.ts';
-import { choice, flag, type Parsed, repeatable } from '../common/flags.ts';
+import { choice, flag, type Parsed, repeatable, withoutDefault } from '../common/flags.ts';
 import { constraint, integer, label, nonEmpty, spread } from '../common/values.ts';
 import { splitWords } from '../common/words.ts';
 import { ADDRESS_CHANGE_FLAGS, withAddresses } from './address-flags.ts';
@@ -45,7 +44,11 @@ export const CHANGE_FLAGS = [
     replicasOrRange,
   ),
   flag('--max-concurrent <n>', 'Number of job tasks to run concurrently', integer(1)),
-  flag('--image <image>', 'Service image tag', nonEmpty),
+  flag(
+    '--image <image>',
+    'Replace the image; the same tag again selects its current digest',
+    nonEmpty,
+  ),
   flag(
     '--args <command line>',
     "Replace the command's arguments, such as '-m http.server 80'",
@@ -55,9 +58,17 @@ export const CHANGE_FLAGS = [
   repeatable('--env-rm <name>', 'Remove an environment variable', nonEmpty),
   repeatable('--label-add <name=value>', 'Add or update a service label', label),
   repeatable('--label-rm <name>', 'Remove a service label', nonEmpty),
-  repeatable('--constraint-add <expression>', 'Add a placement constraint', constraint),
+  repeatable(
+    '--constraint-add <expression>',
+    'Add a placement constraint, such as node.role==worker',
+    constraint,
+  ),
   repeatable('--constraint-rm <expression>', 'Remove a placement constraint', nonEmpty),
-  repeatable('--placement-pref-add <preference>', 'Add a placement preference', spread),
+  repeatable(
+    '--placement-pref-add <preference>',
+    'Add a placement preference, such as spread=node.labels.zone',
+    spread,
+  ),
   repeatable('--placement-pref-rm <preference>', 'Remove a placement preference', spread),
   flag(
     '--replicas-max-per-node <n>',
@@ -66,7 +77,7 @@ export const CHANGE_FLAGS = [
   ),
   repeatable(
     '--publish-add <port>',
-    'Add or update a published port; from=any lifts its restriction',
+    'Add or update a published port, such as 8080:80, 53:53/udp or 8080:80,from=10.0.0.0/8; from=any lifts its restriction',
     publishedPorts,
   ),
   repeatable(
@@ -94,12 +105,6 @@ export type ChangeFlags = Parsed<typeof CHANGE_FLAGS> &
   ContainerListFlags &
   PolicyFlags &
   RolloutFlags;
-
-/** Copies a flag without the default in its help, because an omitted flag keeps the service's value. */
-function withoutDefault<T extends Option>(option: T): T {
-  const description = option.description.replace(/ \(default: [^)]*\)/, '');
-  return Object.assign(new Option(option.flags), option, { description });
-}
 
 /** Fields that no flag sets keep their value. Throws if a flag does not apply to this service. */
 export function changeServiceSpec(

@@ -14,7 +14,7 @@ export const ACME_SETTINGS = {
     label: 'weft.acme-eab-secret',
     flag: '--acme-eab-secret <secret>',
     ...SECRET_NAME,
-    help: 'Secret with the HMAC key of that account, in base64url',
+    help: 'Secret with the HMAC key of the external account, in base64url',
     gate: SETTING_GATE,
   },
 } as const satisfies Record<string, ProxySetting>;

@@ -26,7 +26,7 @@ export const ENCRYPTION_OPTION: ClusterOption<EncryptionMode> = {
   flag: '--encryption <mode>',
   ...oneOf('all', 'between-sites', 'per-network'),
   default: 'per-network',
-  help: 'Traffic between nodes to encrypt; a new cluster on a public or NAT address has all',
+  help: 'Traffic between nodes to encrypt; "per-network" covers only networks with the option "encrypted". A new cluster on a public or NAT address gets "all"',
   // Workers need the feature too, so `requireAbleToEncrypt` checks all nodes.
   gate: undefined,
 };
@@ -65,7 +65,7 @@ export const CLUSTER_SWITCHES: readonly ClusterOption[] = [
     flag: '--local-volumes <wait|move>',
     ...oneOf('wait', 'move'),
     default: 'wait',
-    help: "Let a task wait for its volume's node, or move without the data, as upgraded clusters do",
+    help: 'While the node of a local volume is unavailable, let its task "wait", or "move" without the data; an upgraded cluster has "move"',
     gate: { feature: 'volume-binding', isNeeded: (text) => text === 'wait' },
     noun: 'waiting for volumes',
   },
@@ -74,7 +74,7 @@ export const CLUSTER_SWITCHES: readonly ClusterOption[] = [
     flag: '--deleted-volumes <wait|accept>',
     ...oneOf('wait', 'accept'),
     default: 'wait',
-    help: 'Let a task wait for the release of a deleted volume, or start on a new one',
+    help: `If a task's volume was deleted, "wait" for "weft volume release", or "accept" a new, empty volume`,
     // An older leader or node notices no deletion.
     gate: undefined,
   },
@@ -83,7 +83,7 @@ export const CLUSTER_SWITCHES: readonly ClusterOption[] = [
     flag: '--image-cleanup <on|off>',
     ...oneOf('on', 'off'),
     default: 'on',
-    help: 'Remove unneeded images that weft has pulled from a nearly full disk; off in upgraded clusters',
+    help: 'When a disk is nearly full, remove the unneeded images that weft has pulled; off in upgraded clusters',
     // An older leader or node only keeps the images.
     gate: undefined,
   },

@@ -105,7 +105,7 @@ export const HOST_OPTIONS = {
     flag: '--security-opt <option>',
     composeKey: 'security_opt',
     expected: 'a list of options as for docker run',
-    help: 'Set a security option',
+    help: 'Set a security option as for docker run: apparmor, label, no-new-privileges, seccomp, systempaths or writable-cgroups',
     ...listOf({ parse: parseSecurityOption, format: parseSecurityOption }, splitOptions),
     gate,
   },

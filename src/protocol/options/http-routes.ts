@@ -54,7 +54,7 @@ export const HTTP_OPTION = {
   ...named('http'),
   flag: '--http <host[/prefix]:port[,option]>',
   expected: `up to ${ROUTES_MAX} routes such as shop.example.com:3000 or *.example.com/api:80,compress`,
-  help: 'Route the HTTP requests for this host name to this port of the tasks',
+  help: 'Route the HTTP requests for this host name to this port of the tasks, as in shop.example.com:3000',
   gate: GATE,
 } as const satisfies OptionRow;
 

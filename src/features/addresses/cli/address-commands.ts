@@ -122,7 +122,7 @@ interface Listing<T> {
 function addCommonCommands<T>(command: WeftCommand, cli: Cli, listing: Listing<T>): void {
   const { kind, plural, columns, toRow } = listing;
   const path = kind === 'pool' ? '/weft/address-pools' : '/weft/addresses';
-  const noun = kind === 'pool' ? 'Name' : 'Address';
+  const noun = kind === 'pool' ? 'Name of the pool' : 'Floating address';
   command
     .command('ls')
     .alias('list')

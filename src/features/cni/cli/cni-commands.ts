@@ -38,12 +38,12 @@ const INSTALL_FLAGS = [
   flag('--watch', 'Keep running, and restore the entry of --chain whenever it is missing'),
   flag(
     '--host-pid <pid>',
-    "In a container: a process of the host, to test the plugin and the runtime's directories there",
+    "If this command runs in a container: PID of a process of the host, through which it tests the plugin and the runtime's directories",
     integer(1),
   ),
   flag(
     '--trust-bin-dir',
-    "Chain even if the chain's other plugins are not in --bin-dir, for a runtime with several directories",
+    "Apply --chain even if the configuration's other plugins are not in --bin-dir, as with a runtime that has several directories",
   ),
   flag('--status-file <path>', 'File that holds the last result of --watch', nonEmpty),
 ];

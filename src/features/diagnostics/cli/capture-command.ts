@@ -24,12 +24,16 @@ const CAPTURE_FLAGS = [
   flag('--task <task>', 'Capture only frames that this task sends or receives', nonEmpty),
   flag(
     '-s, --snaplen <bytes>',
-    'Capture at most this many bytes of each frame',
+    `Capture at most this many bytes of each frame, from ${SNAPLEN_MIN} to ${SNAPLEN_MAX} (default: ${SNAPLEN_MAX})`,
     integer(SNAPLEN_MIN, SNAPLEN_MAX),
   ),
   flag('-c, --count <n>', 'Stop after this many frames', integer(1)),
   flag('--duration <time>', 'Stop after this time, such as 30s', duration),
-  flag('--since <time>', 'Fetch the recorded headers of all nodes, such as 60s', duration),
+  flag(
+    '--since <time>',
+    'Fetch the headers that all nodes have recorded in this time, such as 60s, and at most 10m',
+    duration,
+  ),
   flag('--service <service>', 'With --since: only packets of this service', nonEmpty),
   flag('--node <node>', 'With --since: only packets that this node has recorded', nonEmpty),
   flag('--failed <task>', 'Fetch the headers that are kept for a failed task', nonEmpty),

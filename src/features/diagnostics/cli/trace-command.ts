@@ -20,8 +20,12 @@ const DESTINATION =
 
 const TRACE_FLAGS = [
   flag('--network <network>', 'Network to use (default: the first that both share)', nonEmpty),
-  flag('-6, --ipv6', 'Use IPv6'),
-  flag('--timeout <duration>', 'Time to wait for the reply (default: 2s)', replyTimeoutMs),
+  flag('-6, --ipv6', 'Send an IPv6 packet'),
+  flag(
+    '--timeout <duration>',
+    'Time to wait for the reply, at most 30s (default: 2s)',
+    replyTimeoutMs,
+  ),
   listFormat(),
 ];
 type TraceOptions = Parsed<typeof TRACE_FLAGS>;

@@ -3,10 +3,9 @@ import type { Explanation } from '../../../cli/common/command.ts';
 const HELP = `
 The doctor runs on any node, takes a few seconds, and changes nothing. It needs
 no manager. One cause gives one finding, with a command that repairs the fault
-or shows more. Read that command before you run it: it opens a port to all
-sources, and a change by nft, iptables, ip or sysctl lasts only until the next
-boot. With --format json, each finding has a code, which
-docs/reference/doctor.md explains.
+or shows more. Read that command before you run it. If it opens a port, it does
+so for all sources, and a change by nft, iptables, ip or sysctl lasts only until
+the next boot. With "--format json", each finding has a code.
 
 Before a join, "weft doctor --manager 192.0.2.1" examines this host, its free
 ports, and its TCP connections to that manager. UDP ports answer only members,
@@ -39,7 +38,7 @@ more between sites is no finding.
 `;
 
 const BLIND_SPOTS = `
-The doctor cannot name the cause of these drops, and reports "port-blocked":
+These cases appear as the finding "port-blocked", without their cause:
   - drops by security groups, marks, ipsets, concatenations, bridge tables, tc
     or XDP
   - possibly, drops by iptables rules if the agent runs from the container image

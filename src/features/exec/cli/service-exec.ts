@@ -14,7 +14,11 @@ import type { TerminalSize, WriteOutput } from '../../../protocol/docker/exec-co
 const EXEC_FLAGS = [
   flag('-i, --interactive', 'Send standard input to the command'),
   flag('-t, --tty', 'Give the command a terminal'),
-  flag('-u, --user <user>', 'Username or UID (format: <name|uid>[:<group|gid>])', nonEmpty),
+  flag(
+    '-u, --user <user>',
+    "User and optional group, by name or ID, such as root or 1000:1000 (default: the task's user)",
+    nonEmpty,
+  ),
 ];
 type ExecOptions = Parsed<typeof EXEC_FLAGS>;
 

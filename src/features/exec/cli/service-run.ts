@@ -26,7 +26,11 @@ const RUN_FLAGS = [
     'Set an environment variable; a name alone takes the value from your environment',
     environmentVariable,
   ),
-  flag('--entrypoint <program>', 'Replace the entry point of a container; "" for none', String),
+  flag(
+    '--entrypoint <program>',
+    'Replace the entry point of a container; an empty value removes it',
+    String,
+  ),
 ];
 type RunOptions = Parsed<typeof RUN_FLAGS>;
 

@@ -34,11 +34,14 @@ const TERM_FLAGS: Readonly<Record<FlagTerm, readonly [value: string, help: strin
   to: ['destination', 'Show flows to this destination, or to this VIP'],
   with: ['endpoint', 'Show flows from or to this endpoint'],
   node: ['node', 'Show flows that begin, end or enter on this node'],
-  port: ['port', 'Show flows to this port or range, also as a published port'],
+  port: ['port', 'Show flows to this target port or published port, such as 80 or 8000-8099'],
   protocol: ['protocol', 'Show flows of this protocol: tcp, udp or icmp'],
-  end: ['end', 'Show flows with this end, such as open, closed, rejected or unanswered'],
-  rule: ['rule', 'Show flows that this rule decided'],
-  id: ['id', 'Show the flow with this ID'],
+  end: [
+    'end',
+    'Show flows that ended in this way, such as closed, rejected or unanswered, or that are open',
+  ],
+  rule: ['rule', 'Show flows that this rule decided, as the column REASON names it'],
+  id: ['id', 'Show the flow with this "id" of the JSON output'],
 };
 const OUTCOME_FLAGS: Readonly<Record<OutcomeTerm, string>> = {
   accepted: 'Show flows that weft accepted',
@@ -64,9 +67,16 @@ export interface SharedFlags {
 export function addRecordFlags(command: WeftCommand): void {
   command
     .optionsGroup('Options that query the records of the whole cluster:')
-    .option('--history', 'Show the newest records')
+    .option(
+      '--history',
+      'Show the newest records; needed only without another option of this group',
+    )
     .option('-f, --follow', 'Show new records until Ctrl-C')
-    .option('--since <time>', 'Show records since a timestamp or a relative time (10m)', pastTime);
+    .option(
+      '--since <time>',
+      'Show records since this time, such as 2026-01-31T12:00:00Z or 10m',
+      pastTime,
+    );
   for (const term of VALUE_TERMS) {
     if (term === 'network' || term === 'since') continue;
     const [value, help] = TERM_FLAGS[term];

@@ -23,9 +23,14 @@ const FLOWS_FLAGS = [
   flag('--network <network>', 'Show only flows on this network', nonEmpty),
   flag('--task <task>', 'Show only flows from or to this task', nonEmpty),
   flag('--service <service>', 'Show only flows to this service', nonEmpty),
-  flag('-n, --limit <n>', 'Maximum number of flows to show', integer(1), LIMIT_DEFAULT),
+  flag(
+    '-n, --limit <n>',
+    'Maximum number of flows to show; for a query, the default is instead 100, or 5000 with --since',
+    integer(1),
+    LIMIT_DEFAULT,
+  ),
   listFormat(),
-  flag('--json', 'Same as --format json'),
+  flag('--json', 'Same as "--format json"'),
 ];
 type FlowsOptions = Parsed<typeof FLOWS_FLAGS> & RecordFlags;
 

@@ -29,7 +29,7 @@ const CA_BYTES_MAX = 32 * 1024;
 const ENABLE_FLAGS = [
   flag(
     '--email <address>',
-    "Order certificates with this contact, and accept the CA's terms",
+    "Order certificates by ACME with this email address as the contact, and accept the CA's terms",
     textOf(PROXY_OPTIONS.email),
   ),
   flag(
@@ -37,12 +37,27 @@ const ENABLE_FLAGS = [
     "ACME directory of the CA (default: Let's Encrypt)",
     textOf(PROXY_OPTIONS.directory),
   ),
-  flag('--acme-ca <file>', "Root certificates for the directory's HTTPS, in PEM", nonEmpty),
-  flag('--no-acme', 'Use only own certificates, and serve the other hosts by plain HTTP'),
-  choice('--runtime <runtime>', "Run HAProxy's image, or the host's haproxy", RUNTIMES),
+  flag(
+    '--acme-ca <file>',
+    'PEM file with the root certificates that verify the server of --acme-directory',
+    nonEmpty,
+  ),
+  flag(
+    '--no-acme',
+    'Order no certificates: use only those from your secrets, and serve the other hosts by plain HTTP',
+  ),
+  choice(
+    '--runtime <runtime>',
+    "Run the proxy from HAProxy's image, or as a process of the host's haproxy (default: docker)",
+    RUNTIMES,
+  ),
   flag('--image <image>', `Image of the proxy (default: ${HTTP_PROXY_IMAGE})`, nonEmpty),
   flag('--with-registry-auth', "Send the credentials for the image's registry to the nodes"),
-  repeatable('--constraint <expression>', 'Run the proxy only on these nodes', constraint),
+  repeatable(
+    '--constraint <expression>',
+    'Run the proxy only on matching nodes, such as node.labels.edge==true',
+    constraint,
+  ),
   ADDRESS_FLAG,
   commaList('--from <subnet>', 'Admit only these clients; "any" admits all again', (text) =>
     nonEmpty(text.trim()),

@@ -42,7 +42,7 @@ export function fillRules(command: WeftCommand, cli: Cli): void {
   command
     .command('check')
     .description('Explain whether a client may reach a service')
-    .argument('<from>', 'Service, task, container, address, outside or hosts')
+    .argument('<from>', 'Client: a service, task, container or address, or "outside" or "hosts"')
     .argument('<to>', 'Service or task, with optional ports: db, db:5432, db:53/udp or db:ping')
     .addFlags(listFormat())
     .explain({ help: CHECK_HELP })

@@ -21,10 +21,10 @@ const DEPLOY_FLAGS = [
   flag('--dry-run', 'Check the stack and print what would change, without changing anything'),
   choice(
     '--resolve-image <when>',
-    'Query the registry for the digests and platforms of images',
+    'Ask the registry for the digests and platforms of all images, of those that have changed in the file, or of none (default: always, but an unchanged image without a digest gets none)',
     RESOLVE_MODES,
   ),
-  flag('--with-registry-auth', 'Send registry credentials to the nodes'),
+  flag('--with-registry-auth', 'Send the registry credentials from "docker login" to the nodes'),
   ...WAIT_FLAGS,
   WAIT_CANARY_FLAG,
 ];
@@ -48,7 +48,11 @@ export function fillStack(stack: WeftCommand, cli: Cli): void {
     .aliases(['remove', 'down'])
     .description('Remove one or more stacks')
     .argument('<stack...>', 'Name of the stack')
-    .option('-d, --detach', 'Wait for the tasks only if the stack has networks to remove', true)
+    .option(
+      '-d, --detach',
+      'Wait for the tasks to stop only if the stack has networks to remove; --detach=false always waits',
+      true,
+    )
     .action((names: string[], { detach }: { readonly detach: boolean }) =>
       forEachTarget(names, (name) =>
         removeStack(cli.client(), cli.terminal, stackName(name), detach),

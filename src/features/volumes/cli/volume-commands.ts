@@ -33,7 +33,7 @@ export function fillVolume(command: WeftCommand, cli: Cli): void {
   command
     .command('release')
     .description("Let a volume's tasks start without its earlier data; deletes nothing")
-    .argument('<volume...>', 'Name')
+    .argument('<volume...>', 'Name of the volume')
     .addFlags(flag('--node <node>', 'Hostname or ID, if several nodes have the volume', nonEmpty))
     .action((names: string[], { node }: { readonly node?: string }) =>
       forEachTarget(names, async (id) => {
