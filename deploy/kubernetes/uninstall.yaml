@@ -1,5 +1,5 @@
 # Made by `npm run build:chart` from deploy/helm/weft. See docs/guide/kubernetes.md.
-# sha256: a158e85e02857a6c142c4d7be2f6c001781970eb1ba28c6a43f12bb6915c5945
+# sha256: e92b7bc3fe20684eb6e28b6fa57d4a87833ea7ef6e04ecc8ff92dfb7b7f42768
 ---
 apiVersion: apps/v1
 kind: DaemonSet

@@ -1,5 +1,5 @@
 # Made by `npm run build:chart` from deploy/helm/weft. See docs/guide/kubernetes.md.
-# sha256: 6c66798721dc7eac9572784dd9bb4b0b44f86e948fb687999886dc1bb38ba67a
+# sha256: bfe34492626611f7502eb36dca80ebe6888807155849af48fd5259c6c0f24354
 ---
 apiVersion: v1
 kind: ServiceAccount

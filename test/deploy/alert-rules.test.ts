@@ -19,19 +19,23 @@ for (const command of [
   });
 }
 
-test('every alert has a summary, a runbook, a test and a row in the manual', async (t) => {
+test('every alert has a summary, a description, a runbook, a test and a row in the manual', async (t) => {
   const tests = readFileSync(`${MONITORING}alerts.test.yml`, 'utf8');
-  const manual = readFileSync(new URL('../../docs/guide/monitoring.md', import.meta.url), 'utf8');
+  const manual = readFileSync(new URL('../../docs/reference/alerts.md', import.meta.url), 'utf8');
   for (const { alert, annotations = {} } of alerts) {
-    t.same(Object.keys(annotations), ['summary', 'runbook'], `${alert} has annotations`);
+    t.same(
+      Object.keys(annotations),
+      ['summary', 'description', 'runbook'],
+      `${alert} has annotations`,
+    );
     t.match(tests, `alertname="${alert}"`, `${alert} fires in a test`);
   }
   t.same(
-    Array.from(manual.matchAll(/^\| `(Weft\w+)`( \(critical\))?/gm), ([, name, critical]) => [
-      name,
-      critical === undefined ? 'warning' : 'critical',
-    ]),
+    Array.from(
+      manual.matchAll(/^\| `(Weft\w+)` \| (\w+) \| [A-Z][^|{]+ \| \d+m \| [A-Z][^|{]+ \|$/gm),
+      ([, name, severity]) => [name, severity],
+    ),
     alerts.map(({ alert, labels }) => [alert, labels?.severity]),
-    'the manual lists the same alerts and severities',
+    'the manual lists the same alerts and severities, each with a condition, a time and a remedy',
   );
 });
