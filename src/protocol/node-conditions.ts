@@ -6,6 +6,9 @@ import type { RuntimeKind } from './options/runtimes.ts';
 
 export type NodeCondition = Infer<typeof conditionSchema>;
 
+/** Condition that this agent finds on its own node. */
+export type OwnCondition = NodeCondition & { readonly kind: 'engine' | 'engine-disk' | 'disk' };
+
 interface Kind {
   /** Runtimes whose tasks cannot start. */
   readonly bars: readonly RuntimeKind[];

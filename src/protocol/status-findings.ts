@@ -1,11 +1,15 @@
 import { RULE_HOLDER } from '../core/net/host-subnet.ts';
 import type { Loose } from '../core/schemas.ts';
 import { shellCommand } from '../core/shell-words.ts';
+import type { DoctorCode } from './doctor-codes.ts';
 import type { Finding } from './finding.ts';
 import type { WeftStatus } from './messages/status-messages.ts';
 import { portOwnerCommand } from './port-owners.ts';
 
 export type StatusFacts = Loose<WeftStatus>;
+
+/** Code of a finding. The doctor omits the facts that cause the further ones. */
+type StatusCode = DoctorCode | 'manager-waiting' | 'fast-path-blocked' | 'no-listener' | 'label';
 
 /** Advice for a blocked fast path port, by the failing offload or else the likely place of the loss. */
 export const BLOCKED_ADVICE: Readonly<Record<string, string>> = {
@@ -153,10 +157,10 @@ function containerFindings({ tasks = [], labelled = [] }: StatusFacts, node: str
   ];
 }
 
-function fault(code: string, text: string, command: string): Finding {
+function fault(code: StatusCode, text: string, command: string): Finding {
   return { severity: 'fault', code, text, command };
 }
 
-function warning(code: string, text: string, command: string): Finding {
+function warning(code: StatusCode, text: string, command: string): Finding {
   return { severity: 'warning', code, text, command };
 }

@@ -8,6 +8,7 @@ import { ZoneBuilder } from '../../src/node/dns/zone-builder.ts';
 import type { Feature } from '../../src/node/feature.ts';
 import { ejectionKey } from '../../src/node/gossip/ejection-index.ts';
 import { applyChange } from '../../src/protocol/assignment-changes.ts';
+import type { DoctorCode } from '../../src/protocol/doctor-codes.ts';
 import type { AssignmentChange, ServiceAssignment } from '../../src/protocol/session-protocol.ts';
 import { ethernetFrame } from '../dataplane/frames.ts';
 import { JOIN, report } from '../dataplane/multicast/reports.ts';
@@ -92,7 +93,11 @@ test('features work together on two nodes', async (t) => {
 });
 
 test("the doctor reports the failed check of another node's feature", async (t) => {
-  const failed = { severity: 'fault', code: 'cable', text: 'the cable is loose' } as const;
+  const failed = {
+    severity: 'fault',
+    code: 'cable' as DoctorCode,
+    text: 'the cable is loose',
+  } as const;
   const cable: Feature = {
     name: 'cable',
     create: ({ view }) => ({

@@ -1,7 +1,9 @@
 // Facts that a node gathers for `weft doctor`. Facts of other nodes are untrusted, so their size has
 // bounds, and the diagnosis builds each command itself.
+
 import * as z from 'zod';
 import { cutText, flag, type Infer, lazyObject } from '../../core/schemas.ts';
+import type { DoctorCode } from '../doctor-codes.ts';
 import { MANAGER_STATES } from '../reported-states.ts';
 
 /** Maximum number of peers in one examination. */
@@ -88,7 +90,8 @@ const hostSchema = lazyObject(() => ({
 export type Lookup = Infer<typeof lookupSchema>;
 const lookupSchema = lazyObject(() => ({ network: text, gateway: z.ipv4(), client: z.ipv4() }));
 
-export type FailedCheck = Infer<typeof checkSchema>;
+/** Check of this agent. The schema also admits the codes of newer agents. */
+export type FailedCheck = Infer<typeof checkSchema> & { readonly code: DoctorCode };
 const checkSchema = lazyObject(() => ({
   severity: z.enum(['fault', 'warning']),
   code: z.string().regex(/^[a-z\d-]{1,40}$/),

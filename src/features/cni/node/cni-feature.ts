@@ -83,6 +83,6 @@ export const CNI: Feature<CniApi> = {
 };
 
 /** Turns a sentence into a check's text, which completes "On HOST, …". */
-function warning(code: string, sentence: string): FailedCheck {
+function warning(code: FailedCheck['code'], sentence: string): FailedCheck {
   return { severity: 'warning', code, text: sentence.charAt(0).toLowerCase() + sentence.slice(1) };
 }

@@ -3,7 +3,7 @@ import type { Feature } from '../../../node/feature.ts';
 import {
   conditionEffect,
   conditionWarning,
-  type NodeCondition,
+  type OwnCondition,
 } from '../../../protocol/node-conditions.ts';
 import { CONTAINERS } from '../../containers/node/containers-feature.ts';
 import { watchDisk } from './disk-watch.ts';
@@ -14,9 +14,9 @@ export const CONDITIONS: Feature<undefined> = {
   name: 'conditions',
   create(node, scope) {
     /** Conditions by their source. BOUNDED by the watches below. */
-    const found = new Map<string, NodeCondition>();
-    const all = (): NodeCondition[] => [...found.values()];
-    const reporter = (source: string) => (condition: NodeCondition | undefined) => {
+    const found = new Map<string, OwnCondition>();
+    const all = (): OwnCondition[] => [...found.values()];
+    const reporter = (source: string) => (condition: OwnCondition | undefined) => {
       const before = found.get(source);
       if (isSameJson(condition, before)) return;
       if (condition === undefined) {

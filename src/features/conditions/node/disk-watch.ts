@@ -2,7 +2,7 @@ import { abortable } from '../../../core/promises.ts';
 import type { Scope } from '../../../core/scope.ts';
 import type { DiskProbe } from '../../../io/disk.ts';
 import { diskFault } from '../../../io/file-error.ts';
-import type { NodeCondition } from '../../../protocol/node-conditions.ts';
+import type { OwnCondition } from '../../../protocol/node-conditions.ts';
 
 /** Interval of the checks that need no I/O. An update must not stop a task on a disk just filled. */
 const CHECK_INTERVAL_MS = 1_000;
@@ -15,7 +15,7 @@ export const STALL_MS = 15_000;
 export function watchDisk(
   scope: Scope,
   disk: DiskProbe,
-  report: (condition: NodeCondition | undefined) => void,
+  report: (condition: OwnCondition | undefined) => void,
 ): void {
   let writeAtMs = scope.clock.nowMs() + WRITE_INTERVAL_MS;
   const probe = async (): Promise<undefined> => {

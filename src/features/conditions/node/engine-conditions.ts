@@ -2,7 +2,7 @@ import { abortable } from '../../../core/promises.ts';
 import type { Scope } from '../../../core/scope.ts';
 import type { DiskSpace } from '../../../io/linux/file-system.ts';
 import type { Node } from '../../../node/node.ts';
-import type { NodeCondition } from '../../../protocol/node-conditions.ts';
+import type { OwnCondition } from '../../../protocol/node-conditions.ts';
 import type { EngineDisk } from '../../containers/node/engine-disk.ts';
 
 /** Time that the engine gets to appear after the agent's start, because a host boots it later. */
@@ -12,7 +12,7 @@ const FREE_BYTES_MIN = 4 * 1024 * 1024;
 const FREE_INODES_MIN = 100;
 const DISK_CHECK_MS = 1_000;
 
-const AWAY: NodeCondition = {
+const AWAY: OwnCondition = {
   kind: 'engine',
   reason: 'the Docker engine does not answer',
   isHung: true,
@@ -22,7 +22,7 @@ const AWAY: NodeCondition = {
 export function watchEngine(
   scope: Scope,
   node: Node,
-  report: (condition: NodeCondition | undefined) => void,
+  report: (condition: OwnCondition | undefined) => void,
 ): void {
   const { engine } = node.deps;
   if (engine?.client.socketPath === undefined) return;
@@ -42,7 +42,7 @@ export function watchEngine(
 export function watchEngineDisk(
   scope: Scope,
   disk: Pick<EngineDisk, 'space'>,
-  report: (condition: NodeCondition | undefined) => void,
+  report: (condition: OwnCondition | undefined) => void,
 ): void {
   const check = async (): Promise<number> => {
     const space = await abortable(disk.space(), scope.signal);

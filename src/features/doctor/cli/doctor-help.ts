@@ -5,7 +5,8 @@ The doctor runs on any node, takes a few seconds, and changes nothing. It needs
 no manager. One cause gives one finding, with a command that repairs the fault
 or shows more. Read that command before you run it. If it opens a port, it does
 so for all sources, and a change by nft, iptables, ip or sysctl lasts only until
-the next boot. With "--format json", each finding has a code.
+the next boot. With "--format json", each finding has a code, which
+docs/reference/doctor.md explains.
 
 Before a join, "weft doctor --manager 192.0.2.1" examines this host, its free
 ports, and its TCP connections to that manager. UDP ports answer only members,

@@ -1,5 +1,6 @@
 // Derives the findings of `weft doctor` from facts, without I/O. One fault gives one finding.
 
+import type { DoctorCode } from '../../../protocol/doctor-codes.ts';
 import type { InspectedHost } from '../../../protocol/messages/doctor-examination.ts';
 import type { DoctorReport } from '../../../protocol/messages/doctor-messages.ts';
 import { clockFindings } from './clock-findings.ts';
@@ -116,7 +117,7 @@ function controlProblems(
   ]);
   const isSelfTroubled = [...troubled].some(({ isSelf }) => isSelf);
   const sound = nodes.filter((node) => node.isSelected && !troubled.has(node));
-  const fault = (node: SurveyedNode, code: string, text: string, command: string) =>
+  const fault = (node: SurveyedNode, code: DoctorCode, text: string, command: string) =>
     ({ severity: 'fault', node, code, text, command }) as const;
   const unexamined = sound
     .filter(({ examination, isTooOld }) => !examination && !isTooOld && !isSelfTroubled)

@@ -1,5 +1,6 @@
 import { escapeControls } from '../../../core/control-characters.ts';
 import { compareNames } from '../../../core/natural-order.ts';
+import type { DoctorCode } from '../../../protocol/doctor-codes.ts';
 import type { DoctorFinding } from '../../../protocol/messages/doctor-messages.ts';
 
 /** Maximum number of items that a sentence lists. */
@@ -11,14 +12,15 @@ export interface NamedNode {
 
 /** Finding before its nodes become names. */
 export interface Draft<Node extends NamedNode = NamedNode>
-  extends Omit<DoctorFinding, 'nodes' | 'runOn'> {
+  extends Omit<DoctorFinding, 'code' | 'nodes' | 'runOn'> {
+  readonly code: DoctorCode;
   readonly nodes: readonly Node[];
   /** Nodes on which to run the command. Default: `nodes`. */
   readonly runOn?: readonly NamedNode[];
 }
 
 /** Problem of one host. The text continues the words "On HOST, ". */
-export type HostProblem = Pick<DoctorFinding, 'severity' | 'code' | 'text' | 'command'>;
+export type HostProblem = Pick<Draft, 'severity' | 'code' | 'text' | 'command'>;
 
 /** Lists words as in "a, b and c". Omits repetitions, and abbreviates a long list. */
 export function listWords(all: readonly string[]): string {

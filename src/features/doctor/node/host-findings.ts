@@ -3,6 +3,7 @@
 import { humanDuration } from '../../../core/durations.ts';
 import { shellCommand } from '../../../core/shell-words.ts';
 import { HOST_DEVICE } from '../../../node/host-network/host-interface.ts';
+import type { DoctorCode } from '../../../protocol/doctor-codes.ts';
 import type { InspectedHost, MemberFacts } from '../../../protocol/messages/doctor-examination.ts';
 import { HTTP_PROXY_NAME } from '../../../protocol/options/http-routes.ts';
 import { type StatusFacts, statusFindings } from '../../../protocol/status-findings.ts';
@@ -50,13 +51,13 @@ export function hostProblems(host: InspectedHost): HostProblem[] {
   return [
     ...host.missing.map(({ what, why, fix }) => ({
       severity: 'fault' as const,
-      code: 'prerequisite',
+      code: 'prerequisite' as const,
       text: `${what} is missing, which weft needs because ${why}${SAFE_FIX.test(fix) ? '' : ` (${fix})`}`,
       command: SAFE_FIX.test(fix) ? fix : 'journalctl -u weft',
     })),
     ...host.fullDirectories.map(({ path, isReadOnly }) => ({
       severity: 'fault' as const,
-      code: 'disk-full',
+      code: 'disk-full' as const,
       text: `the file system of ${path} is ${isReadOnly ? 'read-only' : 'full'}, so the agent cannot write its files`,
       command: shellCommand(isReadOnly ? ['findmnt', '-T', path] : ['df', '--output', '-h', path]),
     })),
@@ -142,6 +143,7 @@ export function memberProblems(host: InspectedHost, member: MemberFacts): HostPr
     .filter(({ code }) => host.fullDirectories.length === 0 || code !== 'sick-disk')
     .map((check) => ({
       ...check,
+      code: check.code as DoctorCode, // A newer agent's further codes pass through.
       command: CHECK_COMMANDS.get(check.code) ?? LOCAL_COMMANDS.get(check.code) ?? 'weft status',
     }));
   return [...problems, ...lookupProblems(host, member), ...checks];
@@ -179,9 +181,9 @@ export function sharedStatusFindings<Node extends NamedNode>(
     const others = more.map(({ node }) => node);
     const hostname = first.node.name + (more.length === 0 ? '' : ` (like ${listNames(others)})`);
     return statusFindings({ ...first.status, node: { hostname } }).map((finding) => ({
-      code: 'status',
       command: 'weft status',
       ...finding,
+      code: finding.code as DoctorCode, // These facts cause none of the other codes.
       nodes: [first.node, ...others],
     }));
   });

@@ -2,6 +2,7 @@
 
 import { shellCommand } from '../../../core/shell-words.ts';
 import { TUNNEL_OFFLOADS } from '../../../dataplane/fast-path/bpf/probe-frame.ts';
+import type { DoctorCode } from '../../../protocol/doctor-codes.ts';
 import { type FirewallDrop, unusedPathTo } from '../../../protocol/messages/doctor-examination.ts';
 import type { SurveyedNode, TestedPath } from './doctor-facts.ts';
 import {
@@ -138,7 +139,7 @@ export class PathDiagnosis {
           device,
           ...features.flatMap((one) => [one, 'off']),
         ]);
-        return { severity: 'warning' as const, code: 'tunnel-offload', text, command, node };
+        return { severity: 'warning', code: 'tunnel-offload', text, command, node } as const;
       });
     });
     return mergeProblems(problems);
@@ -296,7 +297,7 @@ function groupFinding(group: SymptomGroup): NodeDraft {
   const [first] = symptoms;
   const where = describePaths(group);
   const values = symptoms.map(({ value = 0 }) => value);
-  const fault = (code: string, text: string, words: readonly string[]): NodeDraft => ({
+  const fault = (code: DoctorCode, text: string, words: readonly string[]): NodeDraft => ({
     severity: symptoms.every(({ isFastPath }) => isFastPath) ? 'warning' : 'fault',
     code,
     nodes,

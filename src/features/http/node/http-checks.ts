@@ -130,7 +130,7 @@ function lacksPort(records: readonly EndpointRecord[], port: number): boolean {
 function about(
   names: readonly string[],
   severity: FailedCheck['severity'],
-  code: string,
+  code: FailedCheck['code'],
   word: (names: string) => string,
 ): FailedCheck[] {
   return names.length === 0
