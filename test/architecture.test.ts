@@ -117,7 +117,7 @@ test('all links between pages lead to existing headings', (t) => {
 });
 
 test('the manual has no link into the folders that the packages lack', (t) => {
-  const manual = PAGES.filter((page) => /^docs\/(?!internals\/)/.test(page));
+  const manual = PAGES.filter((page) => page.startsWith('docs/'));
   t.same(
     manual.flatMap(linksOf).filter(({ target }) => /^(?:src|test|scripts|bench)\//.test(target)),
     [],

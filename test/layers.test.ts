@@ -1,4 +1,4 @@
-// Enforces the import rules of docs/internals/architecture.md.
+// Enforces the import rules of ARCHITECTURE.md.
 import { globSync, readdirSync, readFileSync } from 'node:fs';
 import { basename, dirname, join, normalize } from 'node:path';
 import { test } from 'tap';
@@ -200,7 +200,7 @@ test('imports point down', (t) => {
 });
 
 test('the picture of the layers has each top folder above those that it may import', (t) => {
-  const page = readFileSync('docs/internals/architecture.md', 'utf8');
+  const page = readFileSync('ARCHITECTURE.md', 'utf8');
   const lines = /^ {4}cli .*?^ {4}core /ms.exec(page)?.[0].split('\n') ?? [];
   const topOf = (path: string): string => path.replace(/\/.*/, '');
   const rowOf = (path: string): number =>

@@ -1,4 +1,4 @@
-// Injects the faults that cost a host its membership, and repairs them as docs/guide/managers.md says.
+// Injects the faults that cost a host its membership, and repairs them as docs/guide/recovery.md says.
 import { setTimeout as delay } from 'node:timers/promises';
 import type { Node } from '../../src/protocol/docker/docker-api.ts';
 import type { Bed, BedNode } from './bed.ts';

@@ -6,7 +6,7 @@ import type { JoinRequest, PortTestPlan } from '../../protocol/session-protocol.
 import { LocalApiError } from '../common/local-api-error.ts';
 
 const OUTGOING_ONLY =
-  'If this host has outgoing connections only, join over WireGuard (see guide/sites.md in the manual)';
+  'If this host has outgoing connections only, join over WireGuard (see guide/wireguard.md in the manual)';
 
 export interface Blockage extends Pick<PortTestPlan, 'source' | 'address'> {
   /** Manager that sent the probes, as the operator named it. */

@@ -1,4 +1,4 @@
-// The language of traffic rules (docs/guide/rules.md), and the labels and options that store them.
+// The language of traffic rules (docs/reference/rules.md), and the labels and options that store them.
 
 import {
   cidrOfOne,

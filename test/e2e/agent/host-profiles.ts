@@ -149,12 +149,12 @@ function confine(
   ];
 }
 
-/** Returns the commands that the installation page lists for a firewall, adapted to the lab's nodes. */
+/** Returns the commands that the guide lists for a firewall, adapted to the lab's nodes. */
 function documentedSteps(heading: string): string {
-  const page = readFileSync(`${ROOT}docs/guide/install.md`, 'utf8');
+  const page = readFileSync(`${ROOT}docs/guide/firewall.md`, 'utf8');
   const section = page.split(/^#+ /m).find((text) => text.startsWith(`${heading}\n`));
   const commands = section?.match(/^ {4}\S.*/gm);
-  if (!commands) throw new Error(`Expected commands under "${heading}" in docs/guide/install.md`);
+  if (!commands) throw new Error(`Expected commands under "${heading}" in docs/guide/firewall.md`);
   return commands.join('\n').replaceAll('192.0.2.0/24', NODES);
 }
 

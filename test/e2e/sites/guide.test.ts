@@ -1,5 +1,5 @@
-// Runs the files and commands of docs/guide/sites.md on the hosts that their comments name. Only the
-// placeholders differ, and a process takes the place of nginx.
+// Runs the files and commands of docs/guide/sites.md and wireguard.md on the hosts that their
+// comments name. Only the placeholders differ, and a process takes the place of nginx.
 import { type Test, test } from 'tap';
 import { readGuide, stepRunner, stepsOf } from '../../support/guide-steps.ts';
 import { eventually } from '../../support/lab/cluster.ts';
@@ -8,8 +8,8 @@ import { SERVER_COMMAND } from '../../support/lab/services.ts';
 import { addPublicHost, Site } from '../../support/lab/sites.ts';
 import { GuideHost } from './guide-host.ts';
 
-const CLOUDS = readGuide('sites.md', 'Two clouds');
-const TUNNELS = readGuide('sites.md', 'Hosts with outgoing connections only');
+const CLOUDS = readGuide('sites.md');
+const TUNNELS = readGuide('wireguard.md');
 const WAIT_MS = 120_000;
 const TRANSFER_BYTES = 8 * 1024 * 1024;
 const PRIVATE_KEY = '/etc/wireguard/private.key';
@@ -129,9 +129,7 @@ async function twoClouds(t: Test): Promise<void> {
   const { steps, upTo } = follow(t, CLOUDS, hosts);
 
   await upTo('weft join');
-  const refusal = await upTo('weft join').catch(({ stderr }: Output) => stderr);
-  const [, shown = 'no example'] = /^```text\n(.*?)^```$/ms.exec(CLOUDS) ?? [];
-  t.match(refusal.replace(/SWMTKN\S+/, 'SWMTKN-1-…'), shown, 'a join fails as the guide shows');
+  t.match(await upTo('weft join'), /at 172\.31\.0\.2 on .* as 203\.0\.113\.21\./s);
   t.match(await upTo('service exec'), /"task":"web\./);
   t.match(await upTo('doctor'), /Found no problem/);
   t.match(await upTo('status'), /^a1 .*\(direct: 172\.31\.0\.2\).*off \(encrypted\)/m);

@@ -90,10 +90,11 @@ test('the guide leads to a site that survives an update and a reboot', {
   timeout: 900_000,
 }, async (t) => {
   const { manager, shell, reboot, folder, pebble } = await start(t);
-  // traefik.test.ts runs the last section.
-  const commands = stepsOf(readGuide('first-site.md').split('## Use Traefik instead')[0]!);
+  const commands = stepsOf(readGuide('first-site.md'));
   const upTo = stepRunner(t, commands, shell);
-  const request = commands.find((line) => line.startsWith('curl'))!.replace(/--retry.*errors/, '');
+  const request = commands
+    .find(({ command }) => command.startsWith('curl'))!
+    .command.replace(/--retry.*errors/, '');
   const visit = async () => (await shell(request)).stdout;
 
   t.equal(await upTo('migrate'), 'migrated\n');
@@ -127,7 +128,7 @@ test('the guide leads to a site that survives an update and a reboot', {
 
   await upTo('NODE=');
   const node = (await shell('echo "$NODE"')).stdout.trim();
-  t.equal(commands.shift(), 'ssh "$NODE" systemctl reboot');
+  t.equal(commands.shift()?.command, 'ssh "$NODE" systemctl reboot');
   await reboot(node);
   t.match(await upTo('curl'), `shop 2, visit ${visits + 1}\n`, 'the database has all rows');
   t.same(pebble.orders, ['shop.example.com'], 'one certificate has served throughout');

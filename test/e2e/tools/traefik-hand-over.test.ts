@@ -61,7 +61,7 @@ test('the guide hands names to Traefik', {
   ]);
   const script = [
     `weft() { '${process.execPath}' '${WEFT}' -H unix://${manager.socket} "$@"; }; cd ${lab.folder}`,
-    ...stepsOf(readGuide('traefik.md')).map((step) => withProcess(step, outside.address)),
+    ...stepsOf(readGuide('traefik.md')).map(({ command }) => withProcess(command, outside.address)),
   ];
   await lab.exec(manager.host, ['sh', '-ec', script.join('\n')], STEP_MS);
   const signIn = ['--name', 'sign-in', '--network', 'public', process.execPath, '-e', SIGN_IN];

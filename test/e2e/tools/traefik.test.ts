@@ -1,4 +1,4 @@
-// Runs the real Traefik with the stack file of docs/guide/first-site.md. It polls the tasks'
+// Runs the real Traefik with the stack file of docs/guide/traefik-alone.md. It polls the tasks'
 // addresses every 15 s through the engine's socket, and connects to those addresses.
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -81,7 +81,7 @@ test('Traefik works with the usual stack file', {
   const { hosts, manager, agents } = cluster;
   t.teardown(() => stopEngines(hosts));
   await importTraefik(hosts[0]!.engine, IS_OLD ? OLD_TRAEFIK : undefined);
-  const steps = stepsOf(readGuide('first-site.md', 'Use Traefik instead'));
+  const steps = stepsOf(readGuide('traefik-alone.md')).map(({ command }) => command);
   const client = lab.addHost('client');
   const script = [
     `weft() { '${process.execPath}' '${WEFT}' -H unix://${manager.socket} "$@"; }; cd ${lab.folder}`,

@@ -1,4 +1,4 @@
-// The bounds of each TCP and unix listener, as `docs/guide/security.md` lists them. The tests
+// The bounds of each TCP and unix listener, as `docs/reference/limits.md` lists them. The tests
 // control `setTimeout`, so a connection ends only by an eviction or by a step of the test's clock.
 // Only the DNS server has its own thread, whose timeouts take their real time.
 import { once } from 'node:events';

@@ -29,7 +29,7 @@ runroot = "/run/containers/storage"
 graphroot = "/var/lib/containers/storage"
 `;
 
-/** Flags of `podman run` and `docker run` for an agent, as docs/guide/install.md gives them. */
+/** Flags of `podman run` and `docker run` for an agent, as docs/reference/packages.md gives them. */
 export const AGENT_CONTAINER_FLAGS: readonly string[] = [
   ...['--privileged', '--network=host', '--pid=host', '--uts=host'],
   ...['--volume=/var/lib/weft:/var/lib/weft', '--volume=/run/weft:/run/weft'],

@@ -6,8 +6,8 @@ import { recordedAnswers } from './recording.ts';
 import { planOf, SEEDS } from './stacks.ts';
 
 test("the reference states each difference from Swarm's names, with its reason", (t) => {
-  const page = readFileSync('docs/reference/names.md', 'utf8');
-  const [section = ''] = /^## Differences from Swarm\n(?:(?!## ).*\n)*/m.exec(page) ?? [];
+  const page = readFileSync('docs/reference/swarm.md', 'utf8');
+  const [section = ''] = /^## DNS names\n(?:(?!## ).*\n)*/m.exec(page) ?? [];
   const rows = [...section.matchAll(/^\| (.+?) \|.*\| (.+?) \|$/gm)].slice(1);
   t.same(
     rows.map(([, subject, reason]) => [subject, reason]),

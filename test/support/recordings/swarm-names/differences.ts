@@ -13,7 +13,7 @@ interface Lookup {
 }
 
 interface Difference {
-  /** First cell of the row in docs/reference/names.md, whose last cell is the reason. */
+  /** First cell of the row in docs/reference/swarm.md, whose last cell is the reason. */
   readonly subject: string;
   readonly reason: string;
   /** Returns the meanings of weft's answer, from those of Swarm's. */
