@@ -9,7 +9,7 @@ import { DockerEngine } from '../support/docker/docker-engine.ts';
 import { startEngineHosts, stopEngines } from '../support/docker/engine-hosts.ts';
 import { Lab, type LabHost } from '../support/lab/lab.ts';
 
-const PACKAGES = ['ansible==12.3.0', 'docker==7.2.0'];
+const PACKAGES = ['ansible==15.1.0', 'docker==7.2.0'];
 const ENVIRONMENT = `/var/cache/weft-tests/${PACKAGES.join('-').replaceAll('==', '-')}`;
 const PLAYBOOK = new URL('./ansible-steps.yml', import.meta.url).pathname;
 /** Timeout of one run of the playbook. */
