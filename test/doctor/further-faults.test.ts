@@ -183,8 +183,9 @@ const FURTHER: readonly Fault[] = [
   {
     name: "a subnet overlaps a host's route",
     begin: async ({ lab, agents }) => {
-      lab.ip(['route add 10.99.0.0/16 via 172.30.0.1'], agents[2].host);
+      // The manager refuses a subnet that overlaps a route which a node has already reported.
       await agents[0].weft('network', 'create', '--subnet', '10.99.1.0/24', 'clash');
+      lab.ip(['route add 10.99.0.0/16 via 172.30.0.1'], agents[2].host);
       await agents[2].shows(/clash/, 'status');
       return () => agents[0].weft('network', 'rm', 'clash');
     },
