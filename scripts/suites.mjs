@@ -100,7 +100,7 @@ const SLOW_FILES = [
   'simulation/*',
   'store/{state-key,store-backup,store-copy,store-etcd,store-sqlite}',
   'store/etcd/{etcd-client,etcd-failures,etcd-member,late-failure,leadership,member-process}',
-  'store/etcd/{etcd-program,peer-tunnels}',
+  'store/etcd/{etcd-program,hung-member,peer-tunnels}',
   'support/seed',
   'support/churn/name-watch',
 ];

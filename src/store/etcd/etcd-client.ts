@@ -256,10 +256,17 @@ export class EtcdClient {
     return this.#endpoints[this.#current] as EtcdEndpoint;
   }
 
-  /** Moves on to the next member with all watches, unless another call has already done so. */
+  /**
+   * Moves on to the next member with all watches, unless another call has already done so. Skips a
+   * member that has been silent since the client left it: attempts grow, so one that hangs would
+   * take up the rest of a call while the others already have a new leader.
+   */
   #leave(endpoint: EtcdEndpoint): void {
     if (endpoint !== this.#endpoint() || this.#endpoints.length === 1) return;
-    this.#current = (this.#current + 1) % this.#endpoints.length;
+    endpoint.probe(TIMEOUT_MS);
+    do this.#current = (this.#current + 1) % this.#endpoints.length;
+    while (this.#endpoint().isSilent && this.#endpoint() !== endpoint);
+    if (this.#endpoint() === endpoint) return;
     this.#options.log.debug(
       { from: endpoint.url, to: this.#endpoint().url },
       'switching to another etcd member',

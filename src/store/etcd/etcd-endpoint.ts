@@ -4,6 +4,7 @@ import { fileURLToPath } from 'node:url';
 import type {
   ChannelOptions,
   ClientDuplexStream,
+  ClientUnaryCall,
   Client as GrpcClient,
   Metadata,
 } from '@grpc/grpc-js';
@@ -72,6 +73,7 @@ export class EtcdEndpoint {
   readonly url: string;
   readonly #rpc: EtcdRpc;
   readonly #client: GrpcClient;
+  #probe: ClientUnaryCall | undefined;
 
   /** @throws {RangeError} unless `url` is `https://HOST:PORT`, `http://…` or `unix:/PATH` */
   constructor(rpc: EtcdRpc, url: string, tls: EtcdTls | undefined) {
@@ -103,7 +105,6 @@ export class EtcdEndpoint {
     { metadata, timeoutMs }: { readonly metadata: Metadata; readonly timeoutMs: number },
   ): Promise<UnaryMethods[M]['response']> {
     const { path, requestSerialize, responseDeserialize } = this.#method(method);
-    const deadline = Date.now() + timeoutMs;
     return new Promise((resolve, reject) => {
       this.#client.makeUnaryRequest(
         path,
@@ -112,7 +113,7 @@ export class EtcdEndpoint {
         (bytes) => responseDeserialize(bytes) as UnaryMethods[M]['response'],
         request,
         metadata,
-        { deadline },
+        deadlineIn(timeoutMs),
         (error, response) => {
           if (error !== null || response === undefined) reject(error);
           else resolve(response);
@@ -132,8 +133,34 @@ export class EtcdEndpoint {
     );
   }
 
+  /** True while a {@link probe} has neither an answer nor a failure. */
+  get isSilent(): boolean {
+    return this.#probe !== undefined;
+  }
+
+  /** Asks for the member's status, which needs no leader. Even a refusal shows that it runs. */
+  probe(timeoutMs: number): void {
+    const { path, requestSerialize, responseDeserialize } = this.#method('Maintenance/Status');
+    const ask = (isFirst: boolean): ClientUnaryCall =>
+      this.#client.makeUnaryRequest(
+        path,
+        requestSerialize,
+        responseDeserialize,
+        {},
+        deadlineIn(timeoutMs),
+        (error) => {
+          // The keepalive drops the connection to a hung member, so only a new one tells.
+          const isRepeated = isFirst && error?.code === this.#rpc.grpc.status.UNAVAILABLE;
+          this.#probe = isRepeated && this.isSilent ? ask(false) : undefined;
+        },
+      );
+    this.#probe ??= ask(true);
+  }
+
   /** Closes the connection to the etcd member. Pending calls fail. */
   close(): void {
+    this.#probe?.cancel();
+    this.#probe = undefined;
     this.#client.close();
   }
 
@@ -144,6 +171,10 @@ export class EtcdEndpoint {
       method
     ] as MethodDefinition<object, object>;
   }
+}
+
+function deadlineIn(timeoutMs: number): { readonly deadline: number } {
+  return { deadline: Date.now() + timeoutMs };
 }
 
 /** Converts a URL to a gRPC target (gRPC's naming.md), a host name and a TLS flag. */
