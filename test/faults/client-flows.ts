@@ -164,10 +164,17 @@ export class Connection {
   }
 
   #request(message: string): string {
-    const { hostName, node: entry } = this.route;
+    const { hostName, host, node: entry } = this.route;
     const visitor = this.#visitor;
     const lines = [`GET ${visitor?.path ?? ''}/${message} HTTP/1.1`, `Host: ${hostName}`];
-    if (visitor) lines.push(`visit: ${message} ${JSON.stringify({ visitor, entry }).slice(1, -1)}`);
+    const visit = {
+      visitor,
+      host,
+      entry,
+      openedMs: this.#openedMs,
+      connectedMs: this.#connectedMs,
+    };
+    if (visitor) lines.push(`visit: ${message} ${JSON.stringify(visit).slice(1, -1)}`);
     if (visitor?.password)
       lines.push(`Authorization: Basic ${btoa(`${USER}:${visitor.password}`)}`);
     return `${lines.join('\r\n')}\r\n\r\n`;

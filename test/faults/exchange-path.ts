@@ -76,7 +76,8 @@ export function pathOf(timeline: Timeline, exchange: Exchange): Path {
   const ofServers = servers
     .flatMap(({ node, endedMs }) => timeline.outagesOf(node).filter((one) => one.fromMs <= endedMs))
     .filter(isOnPath);
-  const ofProxies = proxyNodesOf(timeline, exchange).flatMap((node) => timeline.outagesOf(node));
+  const proxies = route.hostName === undefined ? [] : proxyNodesOf(timeline, route, exchange);
+  const ofProxies = proxies.flatMap((node) => timeline.outagesOf(node));
   const barrier = client === OUTSIDE ? 'restriction' : 'rule';
   const closures = (route.service === GUARDED ? timeline.closures(barrier) : []).map(
     ({ forbid, permit }) => ({
@@ -164,17 +165,17 @@ function floatingPauses(
 }
 
 /**
- * Returns the nodes whose HTTP proxy may carry an exchange. That is the node at which the connection
+ * Returns the nodes whose HTTP proxy may carry a connection. That is the node at which the connection
  * has opened, unless that node then lacked a proxy.
  */
-function proxyNodesOf(
+export function proxyNodesOf(
   timeline: Timeline,
-  { route, openedMs, connectedMs = openedMs }: Exchange,
+  route: { readonly host: string; readonly node?: string | undefined },
+  { openedMs, connectedMs = openedMs }: Pick<Exchange, 'openedMs' | 'connectedMs'>,
 ): string[] {
-  if (route.hostName === undefined) return [];
   const opening = { fromMs: openedMs, toMs: connectedMs };
   const entries =
-    route.entrance === 'floating' ? holdersOf(timeline, route.host, opening) : [route.node!];
+    route.node === undefined ? holdersOf(timeline, route.host, opening) : [route.node];
   const detours = entries.flatMap((node) => [
     ...timeline.operations.filter(({ operation }) => drains(operation, node)).map(spanOf),
     // HAProxy records nothing. The successor of a replaced one waits for its drain.

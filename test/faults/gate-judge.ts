@@ -1,5 +1,6 @@
 // Finds the visitors that a protected route has treated wrongly. No fault excuses that.
 import { REACTION_MS } from './bounds.ts';
+import { proxyNodesOf } from './exchange-path.ts';
 import { admits, isOpen, type Protection } from './gates.ts';
 import type { Violation } from './guarantees.ts';
 import { eventsOf, type OperationEvent } from './history.ts';
@@ -11,7 +12,8 @@ export function leaks(timeline: Timeline): Violation[] {
   return eventsOf(timeline.history, 'visit').flatMap((event): Violation[] => {
     const { service } = timeline.task(event.task)!;
     const way = { fromMs: event.sentMs, toMs: event.atMs };
-    const possible = protectionsOf(timeline, service, event.entry, way);
+    const proxies = proxyNodesOf(timeline, { host: event.host, node: event.entry }, event);
+    const possible = proxies.flatMap((node) => protectionsOf(timeline, service, node, way));
     if (possible.some((one) => admits(one, event.visitor))) return [];
     const text = `a request has passed the protection of ${service}`;
     return [{ guarantee: 11, text, events: [event] }];
@@ -24,7 +26,8 @@ export function lockouts(timeline: Timeline): Violation[] {
     const { outcome, route, visitor, askedMs, atMs } = event;
     if (outcome !== 'denied') return [];
     const wait = { fromMs: askedMs, toMs: atMs };
-    const possible = protectionsOf(timeline, route.service, route.node, wait);
+    const proxies = proxyNodesOf(timeline, route, event);
+    const possible = proxies.flatMap((node) => protectionsOf(timeline, route.service, node, wait));
     if (possible.some((one) => !admits(one, visitor!))) return [];
     const text = `an authorized request to ${route.service} was denied`;
     return [{ guarantee: 11, text, events: [event] }];
@@ -51,21 +54,23 @@ export function untestedGates(timeline: Timeline): Violation[] {
 }
 
 /**
- * Returns the protections that a request may have met. Each can apply from the start of its command
- * until a later one is in force.
- *
- * @param entry - Node at which the request has entered. Undefined at a floating address.
+ * Returns the protections that a request may have met at a node's proxy. Each can apply from the start
+ * of its command until a later one is in force.
  */
 function protectionsOf(
-  { operations }: Timeline,
+  timeline: Timeline,
   service: string,
-  entry: string | undefined,
+  node: string,
   span: Span,
 ): Protection[] {
-  const changes = operations.flatMap((event) => {
+  const changes = timeline.operations.flatMap((event) => {
     const { operation, beganMs } = event;
     if (operation.kind !== 'protect' || operation.owner !== service) return [];
-    return { protection: operation.protection, beganMs, inForceMs: inForceMs(event, entry) };
+    return {
+      protection: operation.protection,
+      beganMs,
+      inForceMs: inForceMs(timeline, event, node),
+    };
   });
   return [{ protection: {}, beganMs: -NEVER }, ...changes].flatMap(
     ({ protection, beganMs }, at) => {
@@ -75,10 +80,10 @@ function protectionsOf(
   );
 }
 
-/** A node that the command's warning names gets the change when it is back, so by the step's end. */
-function inForceMs(event: OperationEvent, entry: string | undefined): number {
-  const { succeededMs, unconfirmed = [], atMs } = event;
-  if (succeededMs === undefined) return NEVER;
-  const isLate = entry === undefined ? unconfirmed.length > 0 : unconfirmed.includes(entry);
-  return isLate ? atMs + REACTION_MS : succeededMs;
+/** Returns the time from which a change binds a node. Only one that is both named and down is late. */
+function inForceMs(timeline: Timeline, event: OperationEvent, node: string): number {
+  const { succeededMs = NEVER, unconfirmed = [] } = event;
+  if (!unconfirmed.includes(node)) return succeededMs;
+  const outages = timeline.outagesOf(node).filter(({ fromMs }) => fromMs <= succeededMs);
+  return Math.max(succeededMs, ...outages.map(({ backMs }) => backMs + REACTION_MS));
 }

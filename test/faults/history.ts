@@ -168,12 +168,16 @@ export type Event =
           readonly client: string;
           readonly sentMs: number;
         }
-      // A request to a gate has reached a task. `entry` is the node whose address the client has used.
+      // A request to a gate has reached a task. The client has used the address `host`, which is that
+      // of the node `entry`, or else a floating one.
       | {
           readonly kind: 'visit';
           readonly task: string;
           readonly visitor: Visitor;
+          readonly host: string;
           readonly entry?: string | undefined;
+          readonly openedMs: number;
+          readonly connectedMs: number;
           readonly sentMs: number;
         }
       | {

@@ -927,8 +927,13 @@ function protect(protection: Protection, from: number, to: number, more = {}): E
 }
 
 function entered(visitor: Visitor, sent: number, at = sent, more = {}): Event {
-  const times = { sentMs: sent * 1_000, atMs: at * 1_000 };
-  return { kind: 'visit', task: 'web2', entry: 'host4', visitor, ...times, ...more };
+  const times = { ...openedAt(sent), sentMs: sent * 1_000, atMs: at * 1_000 };
+  const entrance = { host: BY_NAME.route.host, entry: 'host4' };
+  return { kind: 'visit', task: 'web2', visitor, ...entrance, ...times, ...more };
+}
+
+function openedAt(at: number): { openedMs: number; connectedMs: number } {
+  return { openedMs: at * 1_000, connectedMs: at * 1_000 };
 }
 
 function atGate(outcome: Exchange['outcome'], visitor: Visitor, asked: number, at = asked): Event {
@@ -966,16 +971,54 @@ test('11: a change admits only the visitors of the old and the new protection', 
   t.same(brokenBy(events, entered(MEMBER, 31)), [11], 'the old password');
 });
 
-test('11: only a node that the warning names may be late, by 5 s after its return', async (t) => {
-  const warned = protect(LOCKED, 10, 30, { succeededMs: 12_000, unconfirmed: ['host4'] });
-  t.same(brokenBy(warned, entered(STRANGER, 34)), []);
-  t.same(
-    brokenBy(warned, entered(STRANGER, 34, 34, { entry: undefined })),
-    [],
-    'it may be the holder',
-  );
-  t.same(brokenBy(warned, entered(STRANGER, 36)), [11]);
-  t.same(brokenBy(warned, entered(STRANGER, 13, 13, { entry: 'host3' })), [11]);
+/** Step whose command returns at 12 s and names host4. The cluster has settled only at 60 s. */
+function warned(protection: Protection): Event {
+  return protect(protection, 10, 60, { succeededMs: 12_000, unconfirmed: ['host4'] });
+}
+
+test('11: a node that was down and is named may be late, by 5 s after its return', async (t) => {
+  for (const kind of ['sigkill', 'sigstop', 'partition', 'power-cut'] as const) {
+    const events = [warned(LOCKED), fault(kind, 'host4', 2, 20)];
+    t.same(brokenBy(events, entered(STRANGER, 15), entered(STRANGER, 24.9)), [], kind);
+    t.same(brokenBy(events, entered(STRANGER, 25.1)), [11], `${kind}: while the step still lasts`);
+  }
+  const leak = entered(STRANGER, 15);
+  const leaksWith = (...events: Event[]) => brokenBy(warned(LOCKED), leak, events);
+  t.same(leaksWith(fault('partition', 'host4', 2, 11)), [], 'it has just returned');
+  t.same(leaksWith(), [11], 'it was never down');
+  t.same(leaksWith(fault('partition', 'host4', 1, 9)), [11], 'it was back long before');
+  t.same(leaksWith(fault('partition', 'host4', 13, 20)), [11], 'it went down after the command');
+  t.same(leaksWith(fault('partition', 'host3', 2, 20)), [11], 'another node was down');
+  t.same(leaksWith(fault('no-forwarding', 'host4', 2, 20)), [11], 'it stayed in the cluster');
+  const cut = fault('partition', 'host4', 2, 20);
+  t.same(brokenBy(protect(LOCKED, 10, 12), cut, leak), [11], 'no warning names it');
+});
+
+test('11: a late node excuses only the requests that its proxy can have got', async (t) => {
+  const events = [warned(LOCKED), fault('sigstop', 'host4', 2, 20)];
+  const holds = (node: string, from: number, to: number, address = FLOATING.host): Event[] => [
+    { kind: 'holder', node, address, isHeld: true, atMs: from * 1_000 },
+    { kind: 'holder', node, address, isHeld: false, atMs: to * 1_000 },
+  ];
+  const floating = (opened: number, sent: number) =>
+    entered(STRANGER, sent, sent, { host: FLOATING.host, entry: undefined, ...openedAt(opened) });
+  const moved = [...events, ...holds('host4', 0, 4), ...holds('host3', 4, 90)];
+  t.same(brokenBy(moved, floating(1, 22)), [], 'a kept connection stays with its proxy');
+  t.same(brokenBy(moved, floating(1, 26)), [11], 'but not with the old protection');
+  t.same(brokenBy(moved, floating(22, 22)), [11], 'another node holds the address');
+  t.same(brokenBy(moved, holds('host4', 21, 23), floating(22, 22)), [], 'both hold it');
+  t.same(brokenBy(moved, holds('host4', 21, 23, '2001:db8::1'), floating(22, 22)), [11]);
+  const elsewhere = entered(STRANGER, 22, 22, { entry: 'host1' });
+  const drain = (to: number) => operation({ kind: 'drain', node: 'host1' }, 15, to);
+  t.same(brokenBy(events, drain(30), elsewhere), [], 'a drained entry node uses any proxy');
+  t.same(brokenBy(events, drain(21), elsewhere), [11], 'the entry node has its own again');
+  t.same(brokenBy(events, elsewhere), [11]);
+});
+
+test('11: a late node may deny by the old protection, for the same time', async (t) => {
+  const events = [protect(LOCKED, 0, 1), warned({}), fault('sigstop', 'host4', 2, 20)];
+  t.same(brokenBy(events, atGate('denied', STRANGER, 24)), []);
+  t.same(brokenBy(events, atGate('denied', STRANGER, 26)), [11]);
 });
 
 test('11: an authorized request is never denied, and fails only as on an open route', async (t) => {

@@ -16,9 +16,11 @@ export interface Outage extends Span {
   readonly cause: Fault['kind'] | 'reboot' | 'restart' | 'upgrade';
   /** Time at which the outage outlasts its grace time. {@link NEVER} if the node keeps its tasks. */
   readonly lostMs: number;
+  /** Time at which the host and its agent are back. `toMs` may add the reaction of its peers. */
+  readonly backMs: number;
 }
 
-type Absence = Omit<Outage, 'lostMs'>;
+type Absence = Omit<Outage, 'lostMs' | 'backMs'>;
 
 /** Grace time of each cause of an outage. The other faults leave the host's forwarding alone. */
 const GRACE_MS: Readonly<Record<Outage['cause'], number | undefined>> = {
@@ -84,7 +86,12 @@ export function findOutages(history: readonly Event[], plan: Plan): Outage[] {
       graceMs = Math.max(graceMs, ANNOUNCED_RESTART_MS);
     const isCutOff = GRACE_MS[cause] === SILENT_HOST_MS && fromMs + SILENT_HOST_MS < toMs;
     // Peers that have found a host dead need their time to take it back.
-    const kept = { ...absence, toMs: toMs + (isCutOff ? REACTION_MS : 0), lostMs: NEVER };
+    const kept = {
+      ...absence,
+      backMs: toMs,
+      toMs: toMs + (isCutOff ? REACTION_MS : 0),
+      lostMs: NEVER,
+    };
     if (fromMs + graceMs >= toMs) return kept;
     const reunitedMs = Math.max(toMs, ...beside.map((one) => one.toMs));
     const loss = { fromMs: fromMs + graceMs, toMs: reunitedMs + REACTION_MS };
@@ -94,7 +101,7 @@ export function findOutages(history: readonly Event[], plan: Plan): Outage[] {
         ({ task, atMs }) =>
           nodeOf.get(task) === node && isWithin(atMs, prolong(loss, PROXY_DELAY_MS)),
       );
-    return isReplaced ? { ...absence, lostMs: loss.fromMs, toMs: loss.toMs } : kept;
+    return isReplaced ? { ...kept, lostMs: loss.fromMs, toMs: loss.toMs } : kept;
   });
 }
 
