@@ -5,7 +5,8 @@ import { ticksBetween, toTicks } from '../routing-mesh/connections/ticks.ts';
 const BUCKETS = 4_096;
 /** SYNs that a sender may send at once: a full queue of a TAP. */
 const BURST = 16_384;
-const SYNS_PER_TICK = 2_000 / toTicks(1_000);
+const SYNS_PER_SECOND = 2_000;
+const SYNS_PER_TICK = SYNS_PER_SECOND / toTicks(1_000);
 /** Further SYNs for each completed handshake. The margin covers those that another thread sees. */
 const SYNS_PER_HANDSHAKE = 2;
 

@@ -10,13 +10,14 @@ const HASH_KEY = 1;
 const HEADER_WORDS = 16;
 /** Mark of the table's format: "wfc" in ASCII, then the version. A table of another format is emptied. */
 const FORMAT_1 = 0x77_66_63_01;
+const CLIENTS_MAX = 65_536;
 
 /** Returns the size of a client table for `capacity` clients, which must be a power of two. */
 export function clientTableBytes(capacity: number): number {
   return HEADER_WORDS * 4 + capacity * ADDRESS_ENTRY_BYTES;
 }
 
-export const CLIENT_TABLE_BYTES: number = clientTableBytes(65_536);
+export const CLIENT_TABLE_BYTES: number = clientTableBytes(CLIENTS_MAX);
 
 /**
  * Policy `client`. A hash of the client's address picks a slot, so all nodes agree. The table

@@ -39,9 +39,13 @@ const FAILURE_RING_BYTES = 196_608;
 /** Size of a buffer, which must hold all headers of a message. */
 const BUFFER_BYTES = 65_536;
 const HEADERS_MAX = 512;
+const DESCRIPTORS_MAX = 131_072;
 const FIRST_ERROR_CLASS = STATUS_CLASSES.indexOf('4xx');
 /** Idle time of a client's connection. A device in front must close first: Cloudflare does at 15 min. */
-const CLIENT_IDLE = '16m';
+const CLIENT_IDLE_MINUTES = 16;
+const HEADERS_TIMEOUT_SECONDS = 30;
+/** Time for which a task's response, or a WebSocket, may be silent. */
+const SILENCE_HOURS = 1;
 
 /** Command of the proxy's tasks. HAProxy fails if it binds to IPv6 on a kernel without it. */
 export const PROXY_COMMAND: readonly string[] = [
@@ -92,7 +96,7 @@ ${backends()}
 function settings(): string {
   return `global
   stats socket abns@${PROXY_SOCKET} level admin
-  fd-hard-limit 131072
+  fd-hard-limit ${DESCRIPTORS_MAX}
   # The map is a tree and each condition has one pattern, so the cache costs more than it saves.
   tune.pattern.cache-size 0
   tune.bufsize ${BUFFER_BYTES}
@@ -113,12 +117,12 @@ defaults
   # The routing mesh tries other tasks itself, and holds a connection for up to two minutes.
   retries 0
   timeout connect 125s
-  timeout http-request 30s
-  timeout http-keep-alive ${CLIENT_IDLE}
-  timeout client ${CLIENT_IDLE}
+  timeout http-request ${HEADERS_TIMEOUT_SECONDS}s
+  timeout http-keep-alive ${CLIENT_IDLE_MINUTES}m
+  timeout client ${CLIENT_IDLE_MINUTES}m
   timeout client-fin 30s
-  timeout server 1h
-  timeout tunnel 1h
+  timeout server ${SILENCE_HOURS}h
+  timeout tunnel ${SILENCE_HOURS}h
   http-error ${page(502, 'The service did not answer')}
   http-error ${page(503, 'The service is not available')}
   http-error ${page(504, 'The service did not answer in time')}
