@@ -71,7 +71,8 @@ function numbersOf(store: EtcdStore): Transcript<unknown> {
 test('EtcdStore: loses and duplicates no write when an etcd member dies or hangs', {
   skip,
 }, async (t) => {
-  const cluster = await EtcdCluster.start(t, 3);
+  // Managed etcd has this flag, and the manual demands it of an external one.
+  const cluster = await EtcdCluster.start(t, 3, ['--pre-vote']);
   const leader = await cluster.leader();
   const { store } = await open(t, cluster, leader);
   const others = cluster.servers.filter((server) => server !== leader);
