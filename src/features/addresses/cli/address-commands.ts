@@ -12,6 +12,7 @@ import {
   type Row,
 } from '../../../cli/output/output.ts';
 import { formatPorts } from '../../../cli/output/port-list.ts';
+import { runWait, type WaitDeps } from '../../../cli/service/wait-clock.ts';
 import { addressSource } from '../../../cli/spec/address-flags.ts';
 import type {
   AddressRequest,
@@ -19,6 +20,9 @@ import type {
   FloatingPool,
 } from '../../../protocol/messages/floating-messages.ts';
 import { PUBLISH_LABEL } from '../../../protocol/options/port-restrictions.ts';
+
+/** Timeout of the wait for a new address's holder. The nodes usually choose one within 2 s. */
+const HOLDER_TIMEOUT_MS = 15_000;
 
 const ADDRESS_COLUMNS: readonly Column[] = [
   ['ADDRESS', 'Address'],
@@ -73,6 +77,7 @@ export function fillAddress(command: WeftCommand, cli: Cli): void {
       };
       const { Address = '' } = await cli.client().call('POST /weft/addresses', { body });
       cli.terminal.write(`${Address}\n`);
+      await runWait(cli.client(), cli.terminal, (deps) => waitForHolder(deps, Address));
     });
   addCommonCommands(command, cli, {
     kind: 'address',
@@ -81,6 +86,19 @@ export function fillAddress(command: WeftCommand, cli: Cli): void {
     toRow: addressRow,
   });
   fillPool(command.command('pool').description('Manage pools of floating addresses'), cli);
+}
+
+/** Only warns of an address without a holder, because a node that can serve it may come later. */
+async function waitForHolder({ client, terminal, clock }: WaitDeps, id: string): Promise<void> {
+  for (;;) {
+    const { Node, Message } = await clock.patiently(() =>
+      client.call('GET /weft/addresses/:id', { id }),
+    );
+    if (Node !== undefined) return;
+    if (clock.elapsedMs < HOLDER_TIMEOUT_MS && (await clock.pause())) continue;
+    terminal.writeError(`Warning: no node holds the address ${id} yet: ${Message}\n`);
+    return;
+  }
 }
 
 function fillPool(command: WeftCommand, cli: Cli): void {

@@ -32,6 +32,25 @@ test('`weft address` adds, lists, inspects, completes and removes addresses and 
   t.equal((await output('address ls -q')) + (await output('address pool ls -q')), '');
 });
 
+test('`weft address add` waits for a holder, and warns if none comes', async (t) => {
+  const address = '198.51.100.1';
+  let looks = 0;
+  const addressHolders = () => [
+    ++looks > 3 ? { address, nodeId } : { address, reason: 'no-node' as const },
+    { address: '198.51.100.2', reason: 'in-use' as const },
+  ];
+  const manager = await startRealManager(t, { deps: { addressHolders } });
+  const nodeId: string = manager.nodeId;
+  t.has(await manager.run(`address add ${address}`), { code: 0, stderr: '' });
+  t.equal((await manager.run('address ls --format {{.Node}}')).stdout, 'alpha\n');
+  t.has(await manager.run('address add 198.51.100.2'), {
+    code: 0,
+    stdout: '198.51.100.2\n',
+    stderr:
+      'Warning: no node holds the address 198.51.100.2 yet: another host answers for the address\n',
+  });
+});
+
 test('an address lists only the ports that answer there, with their restrictions', async (t) => {
   const { run, must } = await startRealManager(t);
   await must('address add 198.51.100.1');
