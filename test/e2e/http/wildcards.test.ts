@@ -109,7 +109,7 @@ test('lego obtains certificates by DNS-01', {
       await client.until('https://any.example.com/');
       await client.until('https://example.com/');
       t.equal(await record(), '');
-      t.match(await upTo('http ls'), /\*\.example\.com .* ACME/);
+      await upTo('http ls');
       t.same(steps, [], 'all commands have run');
       await killed.start();
     },

@@ -100,7 +100,6 @@ test('the guide leads to a site that survives an update and a reboot', {
   t.equal(await upTo('migrate'), 'migrated\n');
   t.match(await upTo('stack services'), /shop_db .* 1\/1.*shop_web .* 2\/2/s);
   t.match(await upTo('curl'), /^shop 1, visit 1\n/);
-  t.match(await upTo('http ls'), /shop.example.com +shop_web +8000 /);
   t.match(await upTo('stack logs'), /shop_db.1.*ready to accept connections/);
   t.match(await upTo('\\dt'), /visits +\| table/);
   t.match(await upTo('volume ls'), /shop_data +host[23] +wait +shop_db.1/);

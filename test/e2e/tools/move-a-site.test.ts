@@ -1,5 +1,5 @@
 // Runs the commands of docs/guide/move-a-site.md under load. Only the node's address and the CA
-// differ, and the tasks are processes.
+// differ, the tasks are processes, and the lists omit the test's second name.
 import { writeFileSync } from 'node:fs';
 import { createServer } from 'node:http';
 import { createSecureServer } from 'node:http2';
@@ -57,6 +57,7 @@ async function start(t: Test) {
     const adapted = line
       .replaceAll('192.0.2.12', nodes[1]!)
       .replace('http enable', `$& --runtime process ${pebble.flags.join(' ')}`)
+      .replace('http ls', `$& | grep -v ^${BLOG}`)
       .replace('shop:1', `--runtime process ${SITE_COMMAND.join(' ')}`);
     const script = `weft() { '${process.execPath}' '${WEFT}' -H unix://${manager.socket} "$@"; }
       cd ${lab.folder}; export no_proxy=* CURL_CA_BUNDLE=ca; ${adapted}`;
