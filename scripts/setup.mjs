@@ -65,6 +65,7 @@ export const PROGRAMS = {
   dnsmasq: { package: 'dnsmasq-base', for: 'tests and bench' },
   'avahi-daemon': { package: 'avahi-daemon', for: 'tests' },
   'redis-server': { package: 'redis-server', for: 'tests' },
+  nginx: { package: 'nginx-light', for: 'tests and bench' },
   vde_switch: { package: 'vde-switch', for: 'tests and bench' },
   wirefilter: { package: 'vde-wirefilter', for: 'tests and bench' },
   wg: { package: 'wireguard-tools', for: 'tests and bench' },
@@ -82,7 +83,6 @@ export const PROGRAMS = {
 /** Debian package of each further program of the data plane benchmark. Tests need none of these. */
 export const BENCH_PROGRAMS = {
   keepalived: { package: 'keepalived', for: 'bench' },
-  nginx: { package: 'nginx-light', for: 'bench' },
   wrk: { package: 'wrk', for: 'bench' },
 };
 /** Debian package of each program that `npm run package` calls. */

@@ -4,6 +4,16 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { LEGO_IMAGE } from '../../../src/protocol/options/dns-settings.ts';
+import {
+  NGINX,
+  NGINX_IMAGE,
+  NGINX_SETTINGS,
+  REDIS,
+  REDIS_IMAGE,
+  REDIS_SETTINGS,
+  SHOP,
+  SHOP_IMAGE,
+} from './guide-images.ts';
 import { HAPROXY, HAPROXY_IMAGE, HAPROXY_SETTINGS } from './haproxy-image.ts';
 import {
   POSTGRES,
@@ -87,13 +97,23 @@ const SCRIPTS: Readonly<Record<string, string>> = {
   [POSTGRES_IMAGE]: BUSYBOX + POSTGRES,
   [HAPROXY_IMAGE]: HAPROXY,
   [LEGO_IMAGE]: BUSYBOX + LEGO,
+  [NGINX_IMAGE]: BUSYBOX + NGINX,
+  [SHOP_IMAGE]: BUSYBOX + SHOP,
+  [REDIS_IMAGE]: REDIS,
+};
+
+const SETTINGS: Readonly<Record<string, readonly string[]>> = {
+  [POSTGRES_IMAGE]: POSTGRES_SETTINGS,
+  [HAPROXY_IMAGE]: HAPROXY_SETTINGS,
+  [LEGO_IMAGE]: ['ENTRYPOINT ["/lego"]'],
+  [NGINX_IMAGE]: NGINX_SETTINGS,
+  [SHOP_IMAGE]: NGINX_SETTINGS,
+  [REDIS_IMAGE]: REDIS_SETTINGS,
 };
 
 /** Returns the Dockerfile instructions of an image, for `docker import --change`. */
 export function imageSettings(image: string): readonly string[] {
-  if (image === HAPROXY_IMAGE) return HAPROXY_SETTINGS;
-  if (image === LEGO_IMAGE) return ['ENTRYPOINT ["/lego"]'];
-  return image === POSTGRES_IMAGE ? POSTGRES_SETTINGS : ['CMD ["sh"]'];
+  return SETTINGS[image] ?? ['CMD ["sh"]'];
 }
 
 /**
