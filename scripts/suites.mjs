@@ -125,6 +125,10 @@ export const CLUSTER_GROUPS = [
     'e2e/docker/docker-{forwarding,network,tasks}',
     'e2e/docker/{host-config,labels,private-registry,task-names}',
   ],
+  [
+    'e2e/guides/{commands-and-jobs,docker,floating-addresses,http,load-balancing,networking}',
+    'e2e/guides/{rules,services,stacks,troubleshooting,updates,volumes}',
+  ],
 ];
 
 /**

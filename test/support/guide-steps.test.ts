@@ -1,5 +1,5 @@
 import { test } from 'tap';
-import { looksLike, stepRunner, stepsOf } from './guide-steps.ts';
+import { hostsOf, looksLike, stepRunner, stepsOf } from './guide-steps.ts';
 
 test('a guide has files, commands of several lines, and their output', (t) => {
   const guide = [
@@ -13,6 +13,15 @@ test('a guide has files, commands of several lines, and their output', (t) => {
     { command: 'one \\\n      --flag' },
     { command: 'two |\n      three', shown: '    done\n' },
   ]);
+  t.end();
+});
+
+test('a comment chooses the hosts of a command', (t) => {
+  const of = (command: string) => hostsOf(command, ['host1', 'host2', 'host3'], 'host1').join();
+  t.equal(of('echo on host2'), 'host1');
+  t.equal(of('one \\\n  --flag    # on host2'), 'host2');
+  t.equal(of('one    # on every host'), 'host1,host2,host3');
+  t.equal(of('one    # on every other host'), 'host2,host3');
   t.end();
 });
 

@@ -44,6 +44,14 @@ export function stepsOf(guide: string): Step[] {
   return steps;
 }
 
+/** Selects the hosts that a command's comment names. Without such a comment, it runs on `manager`. */
+export function hostsOf(command: string, hosts: readonly string[], manager: string): string[] {
+  const [, where = manager] =
+    /^.*#.*\bon (host\d|every host|every other host)\b/m.exec(command) ?? [];
+  if (where === 'every host') return [...hosts];
+  return where === 'every other host' ? hosts.filter((host) => host !== manager) : [where];
+}
+
 /** Checks whether `output` has the lines that a guide shows. */
 export function looksLike(output: string, shown: string): boolean {
   const plain = (text: string): string =>

@@ -33,10 +33,11 @@ export async function runInline(
   program: string,
   args: readonly string[],
   timeoutMs: number,
+  adapt?: (terminal: ProcessTerminal) => ProcessTerminal,
 ): Promise<Output> {
   const module = new URL('../dist/src/cli/main.js', pathToFileURL(program));
   const { main } = (await import(module.href)) as typeof import('../../../src/cli/main.ts');
-  return await runWith(main, args, timeoutMs);
+  return await runWith(main, args, timeoutMs, adapt);
 }
 
 /** Runs a command with a program's `main`. `adapt` can lead it to a simulated agent. */
