@@ -4,6 +4,8 @@ export interface Named {
   readonly id: string;
   readonly name: string;
   readonly aliases?: readonly string[];
+  /** True for an object that only waits for its end. A new one may already have its name. */
+  readonly removed?: boolean;
 }
 
 /** Names a task `web.1`, with its full name (`web.1.<id>`) as an alias. */
@@ -18,7 +20,8 @@ export function namedTask({ id, name }: Named): Named {
 const NAMES_MAX = 10;
 
 /**
- * Finds the object that `reference` identifies by name, alias, ID or unique ID prefix.
+ * Finds the object that `reference` identifies by name, alias, ID or unique ID prefix. A removed
+ * object yields to the others.
  *
  * @param these - Plural noun for the searched objects, used in error messages.
  * @throws {LocalApiError} if no object or several objects match; the message lists them
@@ -35,7 +38,8 @@ export function findNamed<Item extends Named>(
     exact.length > 0 || reference === ''
       ? exact
       : candidates.filter(({ id }) => id.startsWith(reference));
-  const [first, ...more] = found;
+  const current = found.filter(({ removed }) => removed !== true);
+  const [first, ...more] = current.length > 0 ? current : found;
   if (first !== undefined && more.length === 0) return first;
   const quoted = JSON.stringify(reference);
   if (first !== undefined) {

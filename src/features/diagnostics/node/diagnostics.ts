@@ -5,7 +5,7 @@ import { packageVersion } from '../../../io/package-version.ts';
 import { namedTask } from '../../../node/common/find-named.ts';
 import { LocalApiError } from '../../../node/common/local-api-error.ts';
 import { hostResolver } from '../../../node/dns/host-resolver.ts';
-import type { Names } from '../../../node/dns/names.ts';
+import type { NameListen, Names } from '../../../node/dns/names.ts';
 import { fastPathStatus } from '../../../node/fast-path-status.ts';
 import { taskPortVips } from '../../../node/forwarding/task-port-address.ts';
 import type { Node } from '../../../node/node.ts';
@@ -136,8 +136,12 @@ export class Diagnostics {
   async lookUp(request: LookupRequest): Promise<readonly LookupReport[]> {
     const names = requireNames(this.#node.names);
     const zones = names.zones();
+    // A removed network serves its last tasks, while a new one may have its name.
+    const removed = this.#node.assignments?.networks.filter((network) => network.removed) ?? [];
+    const isCurrent = ({ scope }: NameListen): boolean =>
+      scope.kind !== 'network' || removed.every(({ id }) => id !== scope.networkId);
     return await lookUp(request, {
-      listening: names.listening(),
+      listening: names.listening().filter(isCurrent),
       networks: zones.networks(),
       nodes: zones.nodes(),
     });

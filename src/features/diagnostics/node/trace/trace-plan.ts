@@ -135,13 +135,16 @@ function partiesOf({ services, endpoints }: TraceNames): Party[] {
     endpoints: ofService.get(service.id) ?? [],
     service,
   }));
+  const serviceIds = new Set(services.map(({ id }) => id));
   const taskParties = [...Map.groupBy(sorted, ({ record }) => record.taskId).values()].flatMap(
     (own) => {
       const [first] = own;
       if (first === undefined) return [];
       const task = taskOf(first);
+      const { serviceId } = first.record;
       return {
         ...task,
+        removed: serviceId !== '' && !serviceIds.has(serviceId),
         aliases: [...(task.aliases ?? []), ...own.flatMap(addressTexts)],
         endpoints: own,
       };
