@@ -1,11 +1,11 @@
-// Tests the procedure of docs/guide/migration.md: a stack moves from a real Docker Swarm to weft,
-// service by service, while a client sends requests to its published port on both hosts.
+// Runs the steps of docs/guide/migration.md, and between them the others of `steps.txt`. A stack
+// moves from a real Docker Swarm to weft, while a client sends requests to its port on both hosts.
 //
 // Swarm's VIPs and ingress ports need `ip_vs`, which not every kernel has. The stack therefore uses
 // DNS round robin and a port in host mode. `swarm-ingress-migration.ts` covers Swarm's defaults.
 import { mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { test } from 'tap';
+import { type Test, test } from 'tap';
 import { DEBIAN_DOCKER } from '../../support/docker/docker-command.ts';
 import { BUSYBOX_IMAGE } from '../../support/docker/docker-images.ts';
 import {
@@ -17,12 +17,15 @@ import {
   BESIDE_SWARM,
   CGI,
   cgiService,
-  importSwarm,
+  commandsOf,
+  readImportSteps,
+  STEP_TIMEOUT_MS,
   startClient,
   swarmStopped,
-  swarmTasksJoined,
 } from '../../support/docker/swarm-migration.ts';
-import { allReady, eventually } from '../../support/lab/cluster.ts';
+import { readGuide } from '../../support/guide-steps.ts';
+import { eventually } from '../../support/lab/cluster.ts';
+import { followGuide } from '../../support/lab/guide-terminals.ts';
 import { canMakeLab, Lab } from '../../support/lab/lab.ts';
 
 /** Rate at each host. A request starts about twenty processes in the stack. */
@@ -45,7 +48,7 @@ const STACK = {
       'web',
       { CALLS: 'gateway' },
       { networks: ['front'], ports: [{ target: 80, published: 8080, mode: 'host' }] },
-      { mode: 'global' },
+      { replicas: 2 },
     ),
     gateway: service('gateway', { CALLS: 'auth shop_catalog' }, { networks: ['front', 'back'] }),
     auth: service(
@@ -53,7 +56,7 @@ const STACK = {
       { FILES: '/run/secrets/password' },
       { networks: ['back'], secrets: ['password'] },
     ),
-    catalog: service('catalog', { CALLS: 'db' }, { networks: ['back'] }, { replicas: 2 }),
+    catalog: service('catalog', { CALLS: 'db' }, { networks: ['back'] }, { mode: 'global' }),
     store: service(
       'store',
       { FILES: '/data/stock' },
@@ -92,14 +95,25 @@ async function startSwarm(lab: Lab, first: EngineHost, second: EngineHost): Prom
   await docker(first, 'stack', 'deploy', '--resolve-image', 'never', '-c', file, 'shop');
 }
 
-/** Forms a weft cluster beside the Swarm, with other ports and another address pool. */
-async function startWeft(first: EngineHost, second: EngineHost): Promise<void> {
-  const advertise = ({ host }: EngineHost) => ['--advertise-addr', host.address];
-  await first.agent.weft('init', ...advertise(first), '--default-addr-pool', '10.128.0.0/9');
-  const token = (await first.agent.weft('join-token', '-q', 'worker')).stdout.trim();
-  const manager = `${first.host.address}:2378`;
-  await second.agent.weft('join', '--token', token, ...advertise(second), manager);
-  await allReady(first.agent, 2);
+/** Opens the guide with the lab's addresses, token and paths. */
+function openGuide(t: Test, lab: Lab, first: EngineHost, second: EngineHost) {
+  const settingsOf = (name: string) => join(lab.folder, `${name}.yaml`);
+  const terminals = [first, second].map((one) => ({
+    name: one.host.name,
+    exec: (command: readonly string[]) => lab.exec(one.host, command, STEP_TIMEOUT_MS),
+    profile: `${commandsOf(one)}\ncd ${lab.folder}`,
+    restart: async () => {
+      await one.agent.stop();
+      await one.agent.start({ config: settingsOf(one.host.name) });
+    },
+  }));
+  const token = async () => (await first.agent.weft('join-token', '-q', 'worker')).stdout.trim();
+  return followGuide(t, readGuide('migration.md'), terminals, async (step, name) =>
+    (step.includes('SWMTKN') ? step.replace('SWMTKN-1-…', await token()) : step)
+      .replace('192.0.2.11', first.host.address)
+      .replace('/etc/weft/agent.yaml', settingsOf(name))
+      .replace('import swarm', `$& --engine-socket ${first.engine.socket}`),
+  );
 }
 
 test('a stack moves from Docker Swarm to weft, and no request needs more than one retry', {
@@ -107,7 +121,7 @@ test('a stack moves from Docker Swarm to weft, and no request needs more than on
   timeout: 600_000,
 }, async (t) => {
   const lab = new Lab();
-  const hosts = await startEngineHosts(lab, 2, BESIDE_SWARM);
+  const hosts = await startEngineHosts(lab, 2, { ...BESIDE_SWARM, agentFlags: {} });
   t.teardown(async () => {
     if (!t.passing()) for (const { agent } of hosts) t.comment(agent.log.slice(-5_000));
     await stopEngines(hosts);
@@ -119,21 +133,14 @@ test('a stack moves from Docker Swarm to weft, and no request needs more than on
   await t.test('with the default ports, the doctor and init name all settings', async (t) => {
     const { agent } = first;
     const advice = /listen-addr: 0.0.0.0:2378.*gossip-port: 7947.*data-path-port: 4790.*migration/;
-    await agent.stop();
-    await agent.start({
-      'listen-addr': '0.0.0.0:2377',
-      'gossip-port': '7946',
-      'data-path-port': '4789',
-    });
     await t.rejects(agent.weft('doctor'), { code: 3, stdout: advice });
     await t.rejects(agent.weft('init', '--advertise-addr', first.host.address), {
       code: 1,
       stderr: advice,
     });
-    await agent.stop();
-    await agent.start();
   });
-  await startWeft(first, second);
+  const { steps, shell, upTo, repeatUntil } = openGuide(t, lab, first, second);
+  await upTo('weft join');
 
   const outside = lab.addHost('client');
   const urls = hosts.map(({ host }) => `http://${host.address}:8080/`);
@@ -148,19 +155,24 @@ test('a stack moves from Docker Swarm to weft, and no request needs more than on
   );
   const report = startClient(lab, outside, REQUESTS_PER_SECOND, urls);
 
-  const { directory, steps, shell } = await importSwarm(lab, first);
+  await upTo('cd swarm-import');
+  const directory = join(lab.folder, 'swarm-import');
   mkdirSync(join(directory, 'secrets'));
   writeFileSync(join(directory, 'secrets/shop_password'), PASSWORD);
-  const weftTasks = () => shell(first, 'weft stack ps -q shop | sort');
+  const outputOf = async (command: string) => (await shell(command)).stdout;
+  const weftTasks = () => outputOf('weft stack ps -q shop | sort');
 
   const moved: string[] = [];
   let tasks = '';
-  for (const { title, commands } of steps) {
+  for (const { title, commands } of readImportSteps(directory)) {
     if (title.includes('End the migration')) tasks = await weftTasks();
-    for (const host of title.includes('Leave the Swarm') ? [second, first] : [first]) {
-      for (const command of commands) await shell(host, command);
+    for (const command of commands) {
+      // A report waits until the open connections have ended.
+      if (command.includes('service rm')) t.same((await report()).failures, [], 'the takeover');
+      const isInGuide = steps[0]?.command.replace(/ +#.*/, '') === command;
+      await (isInGuide ? upTo(command) : shell(command));
     }
-    if (title.includes('standby')) await swarmTasksJoined(first, ENDPOINTS);
+    if (title.includes('standby')) await repeatUntil(new RegExp(`(?:.* active\\n){${ENDPOINTS}}`));
     const name = /Move (\S+)/.exec(title)?.[1];
     if (name !== undefined) {
       moved.push(name);
@@ -170,11 +182,12 @@ test('a stack moves from Docker Swarm to weft, and no request needs more than on
     t.same(failures, [], `${title}: ${requests} requests, ${retried} retried`);
     t.same(last, [responseWith(moved), responseWith(moved)], 'the moved services run on weft');
   }
+  t.same(steps, [], 'steps.txt has the commands of the guide, in the same order');
   t.equal(moved.length, 5);
   t.equal(await weftTasks(), tasks, 'the end of the migration replaces no task');
-  t.equal(await shell(first, "docker info --format '{{.Swarm.LocalNodeState}}'"), 'inactive\n');
+  t.equal(await outputOf("docker info --format '{{.Swarm.LocalNodeState}}'"), 'inactive\n');
 
-  await shell(first, 'weft service update --force --update-order start-first shop_gateway');
+  await shell('weft service update --force --update-order start-first shop_gateway');
   const { failures, last } = await report();
   t.same({ failures, last }, { failures: [], last: urls.map(() => responseWith(moved)) });
 });

@@ -71,40 +71,46 @@ export function startClient(
   };
 }
 
+/** Step of `steps.txt` that has commands. */
+export interface ImportStep {
+  readonly title: string;
+  readonly commands: readonly string[];
+}
+
 /** Result of `weft import swarm`. */
 export interface SwarmImport {
-  readonly directory: string;
-  /** Steps of `steps.txt` that have commands. */
-  readonly steps: readonly { readonly title: string; readonly commands: readonly string[] }[];
-  /** Runs a command line in the directory, with a host's `weft` and `docker`. Returns its stdout. */
+  readonly steps: readonly ImportStep[];
+  /** Runs a command line in the import's directory on a host. Returns its stdout. */
   readonly shell: (host: EngineHost, command: string) => Promise<string>;
 }
 
-/** Runs `weft import swarm` on a manager of the Swarm. */
-export async function importSwarm(lab: Lab, manager: EngineHost): Promise<SwarmImport> {
-  const directory = join(lab.folder, 'import');
-  await manager.agent.weft(
-    'import',
-    'swarm',
-    '--engine-socket',
-    manager.engine.socket,
-    '-o',
-    directory,
-  );
-  const steps = readFileSync(join(directory, 'steps.txt'), 'utf8')
+/** Returns a shell script that defines a host's `weft` and `docker`. */
+export function commandsOf({ agent, engine }: EngineHost): string {
+  return `weft() { ${process.execPath} ${WEFT} -H unix://${agent.socket} "$@"; }
+    docker() { ${DEBIAN_DOCKER} -H unix://${engine.socket} "$@"; }`;
+}
+
+/** Reads the steps that `weft import swarm` has written into a directory. */
+export function readImportSteps(directory: string): ImportStep[] {
+  return readFileSync(join(directory, 'steps.txt'), 'utf8')
     .split('\n\n')
     .map((step) => {
       const [title = '', ...lines] = step.split('\n');
-      return { title, commands: lines.filter((line) => line.startsWith('    ')) };
+      const commands = lines.filter((line) => line.startsWith('    ')).map((line) => line.trim());
+      return { title, commands };
     })
     .filter(({ commands }) => commands.length > 0);
-  const shell = async ({ host, agent, engine }: EngineHost, command: string) => {
-    const script = `weft() { ${process.execPath} ${WEFT} -H unix://${agent.socket} "$@"; }
-      docker() { ${DEBIAN_DOCKER} -H unix://${engine.socket} "$@"; }
-      cd ${directory} && ${command}`;
-    return (await lab.exec(host, ['sh', '-c', script], STEP_TIMEOUT_MS)).stdout;
+}
+
+/** Runs `weft import swarm` on a manager of the Swarm. */
+export async function importSwarm(lab: Lab, { agent, engine }: EngineHost): Promise<SwarmImport> {
+  const directory = join(lab.folder, 'import');
+  await agent.weft('import', 'swarm', '--engine-socket', engine.socket, '-o', directory);
+  const shell = async (on: EngineHost, command: string) => {
+    const script = `${commandsOf(on)}\ncd ${directory} && ${command}`;
+    return (await lab.exec(on.host, ['sh', '-c', script], STEP_TIMEOUT_MS)).stdout;
   };
-  return { directory, steps, shell };
+  return { steps: readImportSteps(directory), shell };
 }
 
 /** Waits until Swarm's tasks have `count` active endpoints on weft's networks. */
