@@ -1,9 +1,11 @@
-// Runs the job of deploy/nomad with a real Nomad and Docker on two hosts:
-// `npm test -- --suite nomad`.
+// Runs the steps of docs/guide/nomad.md with a real Nomad and Docker on two hosts, and disturbs their
+// job before its update: `npm test -- --suite nomad`. This Nomad has ACLs and TLS.
 import { writeFileSync } from 'node:fs';
 import { test } from 'tap';
 import { installFromCondaForge } from '../../scripts/conda-forge.ts';
+import { readGuide } from '../support/guide-steps.ts';
 import { eventually } from '../support/lab/cluster.ts';
+import { followGuide } from '../support/lab/guide-terminals.ts';
 import { inForce } from '../support/lab/in-force.ts';
 import { canMakeLab } from '../support/lab/lab.ts';
 import { Lines } from '../support/lab/lines.ts';
@@ -11,6 +13,8 @@ import {
   answer,
   attachmentsOf,
   curl,
+  DOCUMENTS,
+  forLab,
   hostStates,
   OUTSIDE_NAME,
   returnsTo,
@@ -21,6 +25,7 @@ import {
 import { SteadyLoad } from '../support/traffic/steady-load.ts';
 import { type Answers, type Moment, RECORDED_ANSWERS } from './api-answers.ts';
 import {
+  ADDRESS,
   createCertificates,
   NomadNode,
   PLUGINS_VERSION,
@@ -31,7 +36,6 @@ import { NomadServer } from './nomad-server.ts';
 import { type PluginCall, RECORDED_CALLS, type Recording } from './plugin-calls.ts';
 
 const NOMAD_VERSION = '1.11.3';
-const JOB = '/run/shop.nomad.hcl';
 /** Job without a container engine, for which Nomad itself creates the network namespace. */
 const PLAIN_JOB = `job "plain" {
   group "plain" {
@@ -132,7 +136,13 @@ test('Nomad', { skip: !canMakeLab() && 'needs root', timeout: 1_800_000 }, async
   for (const client of clients) client.start();
   operator.node.system.write('/run/root-token', ROOT_TOKEN);
   await answer(() => operator.nomad('acl', 'bootstrap', '/run/root-token'), /Bootstrap Token/);
-  await operator.nomad('acl', 'policy', 'apply', 'weft', '/run/weft-policy.hcl');
+  await operator.nomad(
+    'acl',
+    'policy',
+    'apply',
+    'weft',
+    `${DOCUMENTS}/deploy/nomad/weft-policy.hcl`,
+  );
   const token = await newToken('weft');
   for (const { system } of nodes) system.write(TOKEN_PATH, `${token}\n`);
   const hasClients = async () => {
@@ -142,13 +152,19 @@ test('Nomad', { skip: !canMakeLab() && 'needs root', timeout: 1_800_000 }, async
   await eventually('both clients are ready', hasClients, STEP_MS).catch((cause: unknown) => {
     throw new Error(`Expected two clients: ${operator.log.slice(-4_000)}`, { cause });
   });
+  const terminals = clients.map(({ terminal }) => terminal);
+  const { steps, upTo, repeatUntil } = followGuide(t, readGuide('nomad.md'), terminals, (step) =>
+    forLab(cluster, step).replace('http://127.0.0.1:4646', ADDRESS),
+  );
+  await upTo('systemctl restart');
+  await repeatUntil(/cni\/shop/);
   // The rules for a network's first published port stay as long as the network.
   const first = ['--name=first', '--network=shop', '--publish=8080:80', '--replicas=0'];
   await nodes[0].agent.weft('service', 'create', ...first, '--runtime=process', 'true');
   await nodes[0].agent.weft('service', 'rm', 'first');
   await inForce(nodes[0].agent);
   const before = await hostStates(cluster);
-  await operator.nomad('job', 'run', JOB);
+  await upTo('curl');
   const webs = await running('web');
   const poller = (await running('client'))[0]!;
 
@@ -202,12 +218,12 @@ test('Nomad', { skip: !canMakeLab() && 'needs root', timeout: 1_800_000 }, async
   const logged = (text: string) => worker.node.agent.log.split(text).length - 1;
 
   await t.test('a failing check takes an allocation out and back in', async (t) => {
-    t.equal(
-      logged('expected the setting nomad-addr'),
-      1,
-      'an agent without the setting says so once',
-    );
-    for (const client of clients) await client.restartWeft();
+    await worker.restartWeft('none');
+    const warnings = async () => logged('expected the setting nomad-addr') || undefined;
+    await eventually('the agent warns', warnings, STEP_MS);
+    await onlyServe(good, bad);
+    t.equal(await warnings(), 1, 'an agent without the setting says so once');
+    await worker.restartWeft();
     await onlyServe(good, bad);
     await record('passing', bad, token);
     const holder = lab.spawn(outside, ['bash', '-c', HOLD, 'bash', nodes[0].host.address]);
@@ -273,10 +289,7 @@ test('Nomad', { skip: !canMakeLab() && 'needs root', timeout: 1_800_000 }, async
     const attached = await Promise.all(nodes.map(attachmentsOf));
     await load.steady();
     const earlier = new Map([poller, ...webs].map((one) => [one, callsOf(one).length]));
-    for (const client of clients) {
-      await client.stop();
-      client.start();
-    }
+    for (const client of clients) await client.restart();
     for (const [allocation, count] of earlier) {
       const find = async () =>
         callsOf(allocation)
@@ -291,7 +304,8 @@ test('Nomad', { skip: !canMakeLab() && 'needs root', timeout: 1_800_000 }, async
   });
 
   await t.test('a job update replaces the backends under requests', async (t) => {
-    await operator.nomad('job', 'run', '-var=release=2', JOB);
+    await upTo('curl');
+    t.same(steps, [], 'all steps of the guide have run');
     t.same(await load.steady(), { failed: 0, ms: 0 }, 'no request fails');
     load.stop();
     for (const name of (await running('web')).map(nameOf)) {

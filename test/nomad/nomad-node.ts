@@ -3,14 +3,15 @@ import { existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 
 import { join } from 'node:path';
 import { BUSYBOX_IMAGE, imageFiles } from '../support/docker/docker-images.ts';
 import { eventually } from '../support/lab/cluster.ts';
+import type { Terminal } from '../support/lab/guide-terminals.ts';
 import type { LabHost } from '../support/lab/lab.ts';
 import {
   installScript,
-  installShipped,
   PLUGIN_COMMAND,
   PLUGIN_PATH,
   type RuntimeNode,
   STEP_MS,
+  terminalOf,
 } from '../support/lab/runtime-cluster.ts';
 import type { NomadAnswer } from './api-answers.ts';
 import { commonSettings } from './nomad-server.ts';
@@ -37,7 +38,9 @@ exit "$status"`;
 export const TOKEN_PATH = '/run/nomad-token';
 /** Secret ID of the lab's management token. */
 export const ROOT_TOKEN = '00000000-0000-4000-8000-000000000001';
-const ADDRESS = 'https://127.0.0.1:4646';
+/** Address of a client's API, which has TLS in the lab. */
+export const ADDRESS = 'https://127.0.0.1:4646';
+const WEFT_SETTINGS = '/etc/weft/agent.yaml';
 
 /** Creates a CA in a folder, with the certificates of Nomad's agents and of their clients. */
 export function createCertificates(prefix: string, folder: string): void {
@@ -83,7 +86,7 @@ plugin "docker" {
 `;
 }
 
-/** Nomad client and Docker Engine on a weft node, with the files of deploy/nomad. */
+/** Nomad client and Docker Engine on a weft node, before the steps of docs/guide/nomad.md. */
 export class NomadNode {
   readonly node: RuntimeNode;
   readonly #program: string;
@@ -103,11 +106,11 @@ export class NomadNode {
     this.#program = join(prefix, 'bin/nomad');
     const { system, host } = node;
     system.write('/etc/nomad.d/lab.hcl', clientSettings(host.address, server.address, folder));
-    installShipped(system, 'nomad/weft.hcl', '/etc/nomad.d');
-    installShipped(system, 'nomad/shop.conflist', '/opt/cni/config');
-    installShipped(system, 'nomad/shop-outbound.conflist', '/opt/cni/config');
-    installShipped(system, 'nomad/shop.nomad.hcl', '/run');
-    installShipped(system, 'nomad/weft-policy.hcl', '/run');
+    const access = Object.entries({ ...this.#tls, token: TOKEN_PATH });
+    system.write(
+      WEFT_SETTINGS,
+      access.map(([kind, path]) => `nomad-${kind}-file: ${path}\n`).join(''),
+    );
     installScript(system, PLUGIN_PATH, RECORDER);
     mkdirSync(system.path(CALLS));
     for (const name of ['bridge', 'firewall', 'host-local']) {
@@ -146,9 +149,30 @@ export class NomadNode {
     await eventually('Nomad has exited', isGone, STEP_MS);
   }
 
+  async restart(): Promise<void> {
+    await this.stop();
+    this.start();
+  }
+
   /** Runs a `nomad` command, and returns its standard output. */
   async nomad(...args: readonly string[]): Promise<string> {
-    const environment = [
+    const command = ['env', ...this.#environment, this.#program, ...args];
+    return (await this.node.system.exec(command, 3 * STEP_MS)).stdout;
+  }
+
+  /** Terminal of an operator who has Nomad's management token. */
+  get terminal(): Terminal {
+    const plain = terminalOf(this.node);
+    const nomad = `nomad() { ${this.#environment.join(' ')} '${this.#program}' "$@"; }`;
+    return {
+      ...plain,
+      profile: `${plain.profile}\n${nomad}`,
+      restart: (unit) => (unit === 'weft' ? this.restartWeft() : this.restart()),
+    };
+  }
+
+  get #environment(): readonly string[] {
+    return [
       `NOMAD_ADDR=${ADDRESS}`,
       `NOMAD_TOKEN=${ROOT_TOKEN}`,
       `NOMAD_CACERT=${this.#tls.ca}`,
@@ -156,8 +180,6 @@ export class NomadNode {
       `NOMAD_CLIENT_KEY=${this.#tls.key}`,
       'CHECKPOINT_DISABLE=1',
     ];
-    const command = ['env', ...environment, this.#program, ...args];
-    return (await this.node.system.exec(command, 3 * STEP_MS)).stdout;
   }
 
   /** Requests a path of Nomad's API on this host. */
@@ -169,20 +191,14 @@ export class NomadNode {
     return { status: Number(stdout.slice(-3)), body: stdout.slice(0, -3) };
   }
 
-  /** Restarts weft's agent with the settings for Nomad. */
-  async restartWeft(): Promise<void> {
+  /** Restarts weft's agent with a file of settings, or with `none`. */
+  async restartWeft(config = WEFT_SETTINGS): Promise<void> {
     const { agent } = this.node;
     // The lab's process is nsenter, which passes no signal on to the agent.
     const children = readFileSync(`/proc/${agent.pid}/task/${agent.pid}/children`, 'utf8');
     process.kill(Number.parseInt(children, 10), 'SIGTERM');
     await eventually('the agent has exited', async () => !agent.isRunning || undefined, STEP_MS);
-    await agent.start({
-      'nomad-addr': ADDRESS,
-      'nomad-token-file': TOKEN_PATH,
-      'nomad-ca-file': this.#tls.ca,
-      'nomad-cert-file': this.#tls.cert,
-      'nomad-key-file': this.#tls.key,
-    });
+    await agent.start({ config });
   }
 
   /** Output of Nomad's agent since its latest start. */

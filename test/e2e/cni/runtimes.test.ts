@@ -1,4 +1,4 @@
-// Runs the steps of docs/guide/docker.md with podman on two hosts, and with the files of
+// Runs the steps of docs/guide/podman.md with podman on two hosts, and with the files of
 // deploy/podman. Also replays the recorded calls of Nomad, which need a cluster with a client
 // container. `npm test -- --suite podman` raises `PODMAN_CONTAINERS`, and repeats the test with
 // podman 5 and netavark.
@@ -8,47 +8,45 @@ import { test } from 'tap';
 import { installFromCondaForge } from '../../../scripts/conda-forge.ts';
 import { replayNomad } from '../../nomad/replay.ts';
 import { BUSYBOX_IMAGE, readWho } from '../../support/docker/docker-images.ts';
+import { readGuide } from '../../support/guide-steps.ts';
+import { followGuide } from '../../support/lab/guide-terminals.ts';
 import { canMakeLab } from '../../support/lab/lab.ts';
 import {
   answer,
   attachmentsOf,
   curl,
+  forLab,
   hostStates,
   installScript,
-  installShipped,
   OUTSIDE_NAME,
   PLUGIN_PATH,
   type RuntimeNode,
   returnsTo,
   serveOutside,
   startRuntimeCluster,
+  terminalOf,
 } from '../../support/lab/runtime-cluster.ts';
 
 const CONTAINERS = Number(process.env.PODMAN_CONTAINERS ?? 10);
 /** Version of podman from conda-forge, which uses netavark. The default is Debian's podman. */
 const VERSION = process.env.PODMAN_VERSION;
 const CONTAINERS_CONF = '/etc/containers/containers.conf';
+/** Section of the guide that is meant for the other version of podman. */
+const OTHER_VERSION = new RegExp(`^## podman ${VERSION === undefined ? 5 : 4} .*?(?=^## )`, 'ms');
 /** Ways in which a short-lived container ends. */
 const FATES = ['exits', 'removed', 'killed'] as const;
 
-/** Removes the network settings of the lab's podman, and creates the networks as a user would. */
+/** Removes the network settings of the lab's podman, which a user's podman does not have. */
 async function setUp(node: RuntimeNode): Promise<void> {
   const settings = readFileSync(node.system.path(CONTAINERS_CONF), 'utf8');
   node.system.write(CONTAINERS_CONF, settings.replace(/^\[network\].*/ms, ''));
-  if (VERSION === undefined) installFiles(node);
-  else await createWithNetavark(node, installFromCondaForge([`podman=${VERSION}`]));
+  if (VERSION !== undefined)
+    await replacePodman(node, installFromCondaForge([`podman=${VERSION}`]));
   await node.podman.importImage(BUSYBOX_IMAGE);
 }
 
-function installFiles({ system }: RuntimeNode): void {
-  installShipped(system, 'podman/weft.conf', `${CONTAINERS_CONF}.d`);
-  for (const name of ['shop', 'shop-web', 'outbound']) {
-    installShipped(system, `podman/${name}.conflist`, '/etc/cni/net.d');
-  }
-}
-
-/** Replaces the host's podman with the installation in `prefix`, and creates the networks. */
-async function createWithNetavark({ system, podman }: RuntimeNode, prefix: string): Promise<void> {
+/** Replaces the host's podman with the installation in `prefix`. */
+async function replacePodman({ system }: RuntimeNode, prefix: string): Promise<void> {
   installScript(system, '/opt/podman', `exec '${prefix}/bin/podman' "$@"`);
   await system.exec(['mount', '--bind', '/opt/podman', '/usr/bin/podman']);
   await system.exec(['mount', '--bind', '/etc/containers', `${prefix}/etc/containers`]);
@@ -64,11 +62,6 @@ network_config_dir = "/etc/containers/networks"
   );
   mkdirSync(system.path('/opt/netavark'));
   symlinkSync(PLUGIN_PATH, system.path('/opt/netavark/weft'));
-  const create = (...args: string[]) => podman.podman('network', 'create', ...args);
-  const service = ['--opt=weft.service=web', '--opt=weft.port=8080:80'];
-  await create('--driver=weft', 'shop');
-  await create('--driver=weft', '--opt=network=shop', ...service, 'shop-web');
-  await create('--disable-dns', '--subnet=172.29.0.0/20', 'outbound');
 }
 
 /** Starts a container that responds to HTTP requests with its name and the client's address. */
@@ -126,16 +119,29 @@ test('podman and Nomad', { skip: !canMakeLab() && 'needs root', timeout: 3_000_0
     answer(() => curl(lab, outside, `http://${host}:${port}/`), pattern);
   serveOutside(cluster);
   await Promise.all(nodes.map(setUp));
-  await Promise.all([
-    serve(one, 'db', '--network=shop', '--network-alias=store', '--ip=10.79.1.200', '-p9080:80'),
-    serve(two, 'app', '--network=shop,outbound'),
-  ]);
+  const guide = readGuide('podman.md').replace(OTHER_VERSION, '');
+  const { upTo } = followGuide(t, guide, nodes.map(terminalOf), (step) =>
+    forLab(cluster, step).replace(
+      /(--name (\w+) .*)shop:1/,
+      `$1--hostname $2 ${BUSYBOX_IMAGE} serve`,
+    ),
+  );
+  t.match(await upTo('curl'), /^web1 /m, "the guide's published port answers");
+  await upTo();
+  await serve(
+    one,
+    'fixed',
+    '--network=shop',
+    '--network-alias=pinned',
+    '--ip=10.79.1.200',
+    '-p9081:80',
+  );
   const [db, app] = await Promise.all([enter(one, 'db'), enter(two, 'app')]);
 
   await t.test('containers on two hosts reach each other by name, in both families', async (t) => {
     const [app4, app6] = await addressesOf(two, 'app');
     const [db4, db6] = await addressesOf(one, 'db');
-    t.equal(db4, '10.79.1.200', 'gets the address of --ip');
+    t.match(await addressesOf(one, 'fixed'), ['10.79.1.200'], 'gets the address of --ip');
     t.match(await db.get('app', /^app /), /^app /);
     for (const name of ['db', 'store', 'db.shop']) t.match(await app.get(name, /^db /), /^db /);
     t.equal(readWho(await app.get(`${db4}`, /^db /)).client, app4);
@@ -148,10 +154,12 @@ test('podman and Nomad', { skip: !canMakeLab() && 'needs root', timeout: 3_000_0
   });
 
   await t.test('-p opens a port on the host, and keeps the address of the client', async (t) => {
-    const seen = async (host: string) => readWho(await fromOutside(host, 9080, /^db /)).client;
+    const seen = async (host: string) => readWho(await fromOutside(host, 9081, /^fixed /)).client;
     t.equal(await seen(one.host.address), outside.address);
     t.equal(await seen(`[${one.host.address6}]`), outside.address6);
-    await t.rejects(curl(lab, outside, `http://${two.host.address}:9080/`), /connect/);
+    const { client } = readWho(await fromOutside(two.host.address, 9080, /^app /));
+    t.equal(client, outside.address, 'also beside a second network');
+    await t.rejects(curl(lab, outside, `http://${one.host.address}:9080/`), /connect/);
   });
 
   await t.test('a container reaches a service of weft by its name', async (t) => {
@@ -163,15 +171,12 @@ test('podman and Nomad', { skip: !canMakeLab() && 'needs root', timeout: 3_000_0
   });
 
   await t.test('containers and pods form a service with a published port', async (t) => {
-    const pod = async () => {
-      const labels = ['weft.service=web', 'weft.port=8080:80'];
-      const [network, variables] =
-        VERSION === undefined ? ['shop', [`CNI_ARGS=${labels.join(';')}`]] : [`shop:${labels}`, []];
-      await two.podman.podman('pod', 'create', '--name=web2', `--network=${network}`, '-p9082:80');
-      const run = ['podman', 'run', '--detach', '--pod=web2', BUSYBOX_IMAGE, 'serve'];
-      await two.system.exec(['env', ...variables, ...run]);
-    };
-    await Promise.all([serve(one, 'web1', '--network=shop-web'), pod()]);
+    const labels = ['weft.service=web', 'weft.port=8080:80'];
+    const [network, variables] =
+      VERSION === undefined ? ['shop', [`CNI_ARGS=${labels.join(';')}`]] : [`shop:${labels}`, []];
+    await one.podman.podman('pod', 'create', '--name=web2', `--network=${network}`, '-p9082:80');
+    const run = ['podman', 'run', '--detach', '--pod=web2', BUSYBOX_IMAGE, 'serve'];
+    await one.system.exec(['env', ...variables, ...run]);
     for (const backend of [/^web1 /, /^web2 /]) {
       t.match(await db.get('web', backend), backend, 'answers to the name of the service');
       for (const { host } of nodes) {
@@ -179,8 +184,8 @@ test('podman and Nomad', { skip: !canMakeLab() && 'needs root', timeout: 3_000_0
         t.equal(client, outside.address, `answers on the published port of ${host.name}`);
       }
     }
-    t.match(await db.get('web2', /^web2 /), /^web2 /, 'a pod has its own name');
-    t.match(await fromOutside(two.host.address, 9082, /^web2 /), /^web2 /);
+    t.match(await app.get('web2', /^web2 /), /^web2 /, 'a pod has its own name');
+    t.match(await fromOutside(one.host.address, 9082, /^web2 /), /^web2 /);
   });
 
   await t.test('the calls of Nomad attach, check and detach allocations', async (t) => {
@@ -190,10 +195,10 @@ test('podman and Nomad', { skip: !canMakeLab() && 'needs root', timeout: 3_000_0
   });
 
   await t.test('a restarted container keeps its names, address and ports', async (t) => {
-    await one.podman.podman('restart', 'db');
-    t.match(await app.get('store', /^db /), /^db /);
-    t.match(await addressesOf(one, 'db'), ['10.79.1.200']);
-    t.match(await fromOutside(one.host.address, 9080, /^db /), /^db /);
+    await one.podman.podman('restart', 'fixed');
+    t.match(await app.get('pinned', /^fixed /), /^fixed /);
+    t.match(await addressesOf(one, 'fixed'), ['10.79.1.200']);
+    t.match(await fromOutside(one.host.address, 9081, /^fixed /), /^fixed /);
   });
 
   await t.test('a running container leaves and joins a network', async (t) => {
@@ -207,7 +212,7 @@ test('podman and Nomad', { skip: !canMakeLab() && 'needs root', timeout: 3_000_0
 
   await t.test('podman shows the reason of a refusal', async (t) => {
     const taken = serve(two, 'twin', '--network=shop', '--ip=10.79.1.200');
-    await t.rejects(taken, /10\.79\.1\.200.*container db/);
+    await t.rejects(taken, /10\.79\.1\.200.*container fixed/);
   });
 
   await t.test(`${CONTAINERS} containers start and end, and leave nothing`, async (t) => {
@@ -221,7 +226,12 @@ test('podman and Nomad', { skip: !canMakeLab() && 'needs root', timeout: 3_000_0
     await returnsTo(t, cluster, before);
     const names = indexes.flatMap((index) => [`brief${index}`, `brief${index}-alias`]);
     for (const { host } of nodes) {
-      const dig = ['dig', '+short', '@10.79.1.1', ...[...names, 'db'].map((n) => `${n}.shop.weft`)];
+      const dig = [
+        'dig',
+        '+short',
+        '@10.79.1.1',
+        ...[...names, 'fixed'].map((n) => `${n}.shop.weft`),
+      ];
       const resolve = async () => (await lab.exec(host, dig)).stdout;
       t.equal(await answer(resolve, /^\S+\n$/), '10.79.1.200\n', `no name is left on ${host.name}`);
     }

@@ -1,10 +1,11 @@
 import { chmodSync, mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
-import { basename, dirname, join } from 'node:path';
+import { dirname, join } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
 import type { Test } from 'tap';
 import { SPARES } from '../../../src/node/session/address-leases.ts';
 import type { Attachment } from '../../../src/protocol/messages/attachment-messages.ts';
 import { allReady, eventually, LabAgent, WEFT } from './cluster.ts';
+import type { Terminal } from './guide-terminals.ts';
 import type { IsolatedHost } from './isolated-host.ts';
 import { Lab, type LabHost } from './lab.ts';
 import { NETWORK_STATE } from './network-state.ts';
@@ -19,6 +20,9 @@ export const PLUGIN_PATH = '/opt/cni/bin/weft-cni';
 /** Command that runs the plugin under test. */
 export const PLUGIN_COMMAND: string = `'${process.execPath}' '${join(dirname(WEFT), 'weft-cni.mjs')}'`;
 
+/** Checkout, which takes the place of /usr/share/doc/weft. */
+export const DOCUMENTS: string = join(import.meta.dirname, '../../..');
+
 /** Host with an agent at the default socket, the CNI plugin, and podman. */
 export interface RuntimeNode {
   readonly host: LabHost;
@@ -27,7 +31,7 @@ export interface RuntimeNode {
   readonly agent: LabAgent;
 }
 
-/** Cluster of two hosts with the attachable dual-stack network `shop`. */
+/** Cluster of two hosts. The functions here expect its guide to create the network `shop`. */
 export interface RuntimeCluster {
   readonly lab: Lab;
   /** The manager and a worker. */
@@ -58,7 +62,6 @@ export async function startRuntimeCluster(t: Pick<Test, 'teardown'>): Promise<Ru
   await manager.weft('init');
   const token = (await manager.weft('join-token', '--quiet', 'worker')).stdout.trim();
   await worker.weft('join', '--token', token, manager.host.address);
-  await manager.weft('network', 'create', '--attachable', '--ipv6', 'shop');
   await allReady(manager, nodes.length);
   return { lab, nodes, outside };
 }
@@ -80,10 +83,21 @@ export function installScript(system: IsolatedHost, path: string, script: string
   chmodSync(system.path(path), 0o755);
 }
 
-/** Copies a file of `deploy` into a folder of a host. */
-export function installShipped(system: IsolatedHost, file: string, folder: string): void {
-  const source = new URL(`../../../deploy/${file}`, import.meta.url);
-  system.write(join(folder, basename(file)), readFileSync(source, 'utf8'));
+/** Returns a terminal on a node, for the steps of a guide. */
+export function terminalOf({ host, system }: RuntimeNode): Terminal {
+  return {
+    name: host.name,
+    exec: (command) => system.exec(command, 3 * STEP_MS),
+    profile: `weft() { '${process.execPath}' '${WEFT}' "$@"; }`,
+  };
+}
+
+/** Replaces the package's folder and the addresses in a guide's step. 192.0.2.11 is host1. */
+export function forLab({ nodes }: RuntimeCluster, step: string): string {
+  return step
+    .replace('/usr/share/doc/weft', DOCUMENTS)
+    .replace('192.0.2.11', nodes[0].host.address)
+    .replace('192.0.2.12', nodes[1].host.address);
 }
 
 /** Lists the attachments of a node. */
