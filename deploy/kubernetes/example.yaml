@@ -12,7 +12,7 @@ metadata:
 spec:
   containers:
     - name: web
-      image: nginx
+      image: nginx:alpine
 ---
 apiVersion: v1
 kind: Pod
@@ -23,5 +23,5 @@ metadata:
 spec:
   containers:
     - name: client
-      image: busybox
+      image: busybox:1.37
       command: [sh, -c, 'while sleep 5; do wget -q -O - http://web; done']

@@ -8,11 +8,13 @@ import { installKubernetes } from '../../scripts/kubernetes-tools.ts';
 import { CHART } from '../../scripts/render-chart.ts';
 import { readWho, type Who } from '../support/docker/docker-images.ts';
 import { eventually } from '../support/lab/cluster.ts';
+import type { Terminal } from '../support/lab/guide-terminals.ts';
 import type { IsolatedHost } from '../support/lab/isolated-host.ts';
-import { Lab } from '../support/lab/lab.ts';
+import { Lab, type LabHost } from '../support/lab/lab.ts';
 import { bracketed, KubernetesCluster } from './kubernetes-cluster.ts';
 import { POD_IMAGE, STEP_MS } from './kubernetes-node.ts';
 
+export const ARCHITECTURE = process.arch === 'x64' ? 'amd64' : process.arch;
 export const IS_IPV6 = process.env.WEFT_TEST_FAMILY === 'ipv6';
 /** Flags of a network. weft sees a pod's DNS queries only in the families of the pod's network. */
 export const NETWORK_FLAGS = ['--attachable', ...(IS_IPV6 ? ['--ipv6'] : [])];
@@ -25,12 +27,11 @@ export async function until(what: string, probe: () => Promise<boolean>): Promis
   await eventually(what, async () => (await probe().catch(() => false)) || undefined, STEP_MS);
 }
 
-/** Builds the image of a checkout into a new folder. @returns the path of its archive */
-export function buildImage(output: string, checkout = '.'): string {
-  const architecture = process.arch === 'x64' ? 'amd64' : process.arch;
-  const flags = ['--arch', architecture, '--format', 'oci', '--fast', '--output', output];
+/** Builds a package of a checkout into a new folder. @returns the path of its file */
+export function buildPackage(format: 'oci' | 'deb', output: string, checkout = '.'): string {
+  const flags = ['--arch', ARCHITECTURE, '--format', format, '--fast', '--output', output];
   execFileSync(process.execPath, [join(checkout, 'scripts/package/main.ts'), ...flags]);
-  return join(output, readdirSync(output).find((name) => name.endsWith('.oci.tar')) ?? '');
+  return join(output, readdirSync(output).find((name) => /^weft(?:_|-\d)/.test(name)) ?? '');
 }
 
 /**
@@ -38,8 +39,9 @@ export function buildImage(output: string, checkout = '.'): string {
  * The cluster starts before the first test, and ends after the last. A failed test prints its logs.
  *
  * @param names - Names of the nodes.
+ * @param hasImage - False if the nodes start without weft's image.
  */
-export function chartRelease(names: readonly string[] = ['one', 'two']) {
+export function chartRelease(names: readonly string[] = ['one', 'two'], { hasImage = true } = {}) {
   const lab = new Lab({ ipv4: !IS_IPV6 });
   const cluster = new KubernetesCluster(lab, installKubernetes());
   const system = (...args: string[]) => cluster.kubectl('--namespace=kube-system', ...args);
@@ -47,10 +49,10 @@ export function chartRelease(names: readonly string[] = ['one', 'two']) {
   const inPod = (pod: string, ...command: string[]) =>
     cluster.kubectl('exec', pod, '--', ...command);
 
-  tap.before(() => {
-    const image = process.env.WEFT_TEST_IMAGE ?? buildImage(join(lab.folder, 'packages'));
-    return cluster.start(names, [image]);
-  });
+  const weftImage = () =>
+    process.env.WEFT_TEST_IMAGE ?? buildPackage('oci', join(lab.folder, 'packages'));
+
+  tap.before(() => cluster.start(names, hasImage ? [weftImage()] : []));
   tap.afterEach(async (t) => {
     if (t.passing()) return;
     tap.comment(await cluster.kubectl('get', 'events', '--all-namespaces').catch(String));
@@ -61,6 +63,22 @@ export function chartRelease(names: readonly string[] = ['one', 'two']) {
     await cluster.stop();
     await lab.close();
   });
+
+  /** Gives the nodes an image of the tests under another name. */
+  async function importImage(image: string, tag: string, command?: string[]): Promise<void> {
+    const archive = await cluster.packImage(image, tag, command);
+    for (const node of cluster.nodes) {
+      await node.exec(['ctr', '--namespace=k8s.io', 'images', 'import', archive], STEP_MS);
+    }
+  }
+
+  /** Returns a terminal on a host, with `kubectl` and `helm`. Its home is the lab's folder. */
+  function terminalOn(host: LabHost, profile: string): Terminal {
+    const path = `PATH=${installKubernetes()}:/usr/bin:/bin`;
+    const env = ['env', '-i', path, `HOME=${lab.folder}`, `KUBECONFIG=${lab.folder}/kubeconfig`];
+    const exec = (command: readonly string[]) => lab.exec(host, [...env, ...command], 2 * STEP_MS);
+    return { name: host.name, exec, profile };
+  }
 
   async function rolledOut(): Promise<void> {
     await system('rollout', 'status', 'daemonset/weft', `--timeout=${STEP_MS}ms`);
@@ -121,6 +139,6 @@ export function chartRelease(names: readonly string[] = ['one', 'two']) {
 
   return {
     ...{ lab, cluster, system, release, rolledOut, install, upgrade, weftPods, weft },
-    ...{ inPod, startPod, ask, reaches, interfacesOf },
+    ...{ inPod, startPod, ask, reaches, interfacesOf, weftImage, importImage, terminalOn },
   };
 }

@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import { commitOf } from '../../scripts/release-commits.ts';
 import { CHART } from '../../scripts/render-chart.ts';
 import type { Lab } from '../support/lab/lab.ts';
-import { buildImage } from './chart-release.ts';
+import { buildPackage } from './chart-release.ts';
 import type { KubernetesCluster } from './kubernetes-cluster.ts';
 import { STEP_MS } from './kubernetes-node.ts';
 
@@ -25,7 +25,7 @@ export async function earlierChart(lab: Lab, cluster: KubernetesCluster): Promis
   const files = existsSync(RELEASE_IMAGE) ? readdirSync(RELEASE_IMAGE) : [];
   const built = files.find((name) => name.endsWith('.oci.tar'));
   if (built === undefined) execFileSync('npm', ['ci', '--silent'], { cwd: checkout });
-  const image = built ? join(RELEASE_IMAGE, built) : buildImage(RELEASE_IMAGE, checkout);
+  const image = built ? join(RELEASE_IMAGE, built) : buildPackage('oci', RELEASE_IMAGE, checkout);
   for (const node of cluster.nodes) {
     await node.exec(['ctr', '--namespace=k8s.io', 'images', 'import', image], STEP_MS);
   }

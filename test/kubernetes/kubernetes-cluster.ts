@@ -254,12 +254,12 @@ export class KubernetesCluster {
   }
 
   /** Packs an image of the tests in the format of `docker save`. @returns the archive's path */
-  async packImage(image: string, tag: string): Promise<string> {
+  async packImage(image: string, tag: string, command = ['sleep', '2147483647']): Promise<string> {
     const layer = await imageFiles(image);
     const config = {
       architecture: process.arch === 'x64' ? 'amd64' : process.arch,
       os: 'linux',
-      config: { Cmd: ['sleep', '2147483647'], Env: ['PATH=/bin'] },
+      config: { Cmd: command, Env: ['PATH=/bin'] },
       rootfs: {
         type: 'layers',
         diff_ids: [`sha256:${createHash('sha256').update(layer).digest('hex')}`],

@@ -4,42 +4,37 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import tap, { test } from 'tap';
-import { installKubernetes } from '../../../scripts/kubernetes-tools.ts';
-import { CHART } from '../../../scripts/render-chart.ts';
 import { STORES_IMAGE } from '../../support/docker/docker-images.ts';
-import { readGuide, stepRunner, stepsOf } from '../../support/guide-steps.ts';
+import { readGuide } from '../../support/guide-steps.ts';
 import { LabAgent, WEFT } from '../../support/lab/cluster.ts';
+import { followGuide } from '../../support/lab/guide-terminals.ts';
 import { WireCapture } from '../../support/lab/wire-capture.ts';
 import { chartRelease, until } from '../chart-release.ts';
-import { STEP_MS } from '../kubernetes-node.ts';
 
 /** Directory of Redis. Its user cannot enter the lab's folder. */
 const data = mkdtempSync(join(tmpdir(), 'weft-redis-'));
 tap.teardown(() => rmSync(data, { recursive: true }));
-const { lab, cluster } = chartRelease();
+const { lab, cluster, importImage, terminalOn } = chartRelease(['node1', 'node2']);
 
 test('the guide gives pods an encrypted, named and guarded way to a plain host', async (t) => {
-  const image = await cluster.packImage(STORES_IMAGE, 'redis:7');
-  for (const node of cluster.nodes) {
-    await node.exec(['ctr', '--namespace=k8s.io', 'images', 'import', image], STEP_MS);
-  }
+  await importImage(STORES_IMAGE, 'redis:7');
   const db = new LabAgent(lab, lab.addHost('db1'));
   await db.start({ 'advertise-addr': db.host.address });
-  const shell = (step: string) => {
-    const line = step
-      .replace('192.0.2.20', db.host.address)
-      .replace('/srv/shop', data)
-      .replace(CHART, resolve(CHART));
-    const script = `weft() { '${process.execPath}' '${WEFT}' -H unix://${db.socket} "$@"; }
-      cd ${lab.folder}\n${line}`;
-    const path = `PATH=${installKubernetes()}:/usr/bin:/bin`;
-    const env = ['env', '-i', path, `HOME=${lab.folder}`, `KUBECONFIG=${lab.folder}/kubeconfig`];
-    return lab.exec(db.host, [...env, 'sh', '-ec', script], STEP_MS);
-  };
-  const commands = stepsOf(readGuide('pods-and-hosts.md'));
-  const upTo = stepRunner(t, commands, shell);
+  const profile = `weft() { '${process.execPath}' '${WEFT}' -H unix://${db.socket} "$@"; }; cd`;
+  const { steps, shell, upTo, repeatUntil } = followGuide(
+    t,
+    readGuide('pods-and-hosts.md'),
+    [terminalOn(db.host, profile)],
+    (step) =>
+      step
+        .replace('192.0.2.20', db.host.address)
+        .replace('/srv/shop', data)
+        .replace('/usr/share/doc/weft', resolve('.')),
+  );
 
-  t.match(await upTo('node ls'), /db1 +Ready +Active +Leader.*one +Ready.*two +Ready/s);
+  await upTo('rollout status daemonset');
+  await repeatUntil(/(?:.* Ready .*\n){3}/);
+  await upTo('kubectl wait');
   const capture = await WireCapture.start(lab);
   t.equal(await upTo('exec deployment/web'), '1\n');
   // The ping shows that the capture finds plaintext, and has got past the database's packets.
@@ -50,10 +45,10 @@ test('the guide gives pods an encrypted, named and guarded way to a plain host',
   await capture.stop();
   t.notOk(hasSeen('visits'), 'the request was encrypted');
 
-  t.match(await upTo('exec guest'), /^refused\n/);
+  t.match(await upTo('exec guest'), /Connection refused/);
   t.match(await upTo('flows'), /guest.*db\/not-in-allow-from/);
   t.match(await upTo('weft status'), /Encrypts: +all.*Encrypted channels.*established/s);
-  t.same(commands, [], 'all commands have run');
+  t.same(steps, [], 'all commands have run');
   const again = await shell('kubectl exec deployment/web -- redis-cli -h db incr visits');
   t.equal(again.stdout, '2\n', 'the short name works, and the guest has changed nothing');
 });
