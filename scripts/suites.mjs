@@ -68,7 +68,7 @@ const SLOW_FILES = [
   'io/docker/{docker-proxy,dockerode,engine-devices}',
   'io/http/{connection-limit,http-proxy,persistent-connections,unauthenticated-clients}',
   'io/linux/{control-groups,datagram-fallback,datagram-queue,fast-path-host,interrupted-calls}',
-  'io/linux/{linux-network,port-activity,service-readiness,sysctls-kernel}',
+  'io/linux/{file-system,linux-network,port-activity,service-readiness,sysctls-kernel}',
   'io/nftables/{bridge-client-rules,container-rules,port-owner-rules}',
   'io/pki/{certificate-thread,certificates,tls}',
   'io/routing/conntrack',

@@ -4,6 +4,10 @@ import { dirname } from 'node:path';
 /** Magic numbers of in-memory filesystems (linux/magic.h). */
 const TMPFS_MAGIC = 0x0102_1994;
 const RAMFS_MAGIC = 0x8584_58f6;
+const EXT4_MAGIC = 0xef53;
+/** Blocks that ext4 counts as free, but denies even to root (`ext4_set_resv_clusters`). */
+const EXT4_WITHHELD_SHARE = 0.02;
+const EXT4_WITHHELD_BLOCKS_MAX = 4096;
 
 /** Checks whether a directory is on tmpfs or ramfs. Returns false if it does not exist. */
 export async function isInMemory(directory: string): Promise<boolean> {
@@ -39,12 +43,16 @@ export async function spaceOf(path: string): Promise<DiskSpace | undefined> {
     () => true,
     () => false,
   );
-  const { bsize, blocks, bavail, bfree, files, ffree } = facts;
+  const { type, bsize, blocks, bavail, bfree, files, ffree } = facts;
+  const withheld =
+    type === EXT4_MAGIC
+      ? Math.min(Math.floor(blocks * EXT4_WITHHELD_SHARE), EXT4_WITHHELD_BLOCKS_MAX)
+      : 0;
   const usable = (count: number): number => (isWritable ? count * bsize : 0);
   return {
     sizeBytes: blocks * bsize,
     availableBytes: usable(bavail),
-    freeBytes: usable(bfree),
+    freeBytes: usable(Math.max(bavail, bfree - withheld)),
     inodes: files,
     freeInodes: ffree,
   };

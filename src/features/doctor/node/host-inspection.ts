@@ -1,10 +1,11 @@
 import { createHmac } from 'node:crypto';
 import { constants } from 'node:fs';
-import { access, readFile, stat, statfs } from 'node:fs/promises';
+import { access, readFile, stat } from 'node:fs/promises';
 import { setImmediate as endOfTurn } from 'node:timers/promises';
 import { parseIp } from '../../../core/net/ip.ts';
 import { readBootId } from '../../../io/disk.ts';
 import { findClaimants } from '../../../io/linux/address-claims.ts';
+import { spaceOf } from '../../../io/linux/file-system.ts';
 import { missingPrerequisites } from '../../../io/linux/prerequisites.ts';
 import { readOwnSysctl } from '../../../io/linux/sysctls.ts';
 import { priorityState } from '../../../io/priority/real-time.ts';
@@ -119,14 +120,14 @@ async function fullDirectory(
   path: string,
   isKnownFull: boolean,
 ): Promise<InspectedHost['fullDirectories']> {
-  const space = await statfs(path).catch(() => undefined);
+  const space = await spaceOf(path);
   if (space === undefined) return []; // The agent creates a missing directory when it needs one.
   const isReadOnly = await access(path, constants.W_OK).then(
     () => false,
     ({ code }: NodeJS.ErrnoException) => code === 'EROFS',
   );
   // Root may use the reserved blocks. A total of 0 means that the file system has no limit.
-  const lacksBytes = space.blocks > 0 && space.bfree * space.bsize < FREE_BYTES_MIN;
-  const lacksInodes = space.files > 0 && space.ffree === 0;
+  const lacksBytes = space.sizeBytes > 0 && space.freeBytes < FREE_BYTES_MIN;
+  const lacksInodes = space.inodes > 0 && space.freeInodes === 0;
   return isKnownFull || isReadOnly || lacksBytes || lacksInodes ? [{ path, isReadOnly }] : [];
 }
