@@ -1,3 +1,4 @@
+import { compareNames } from '../../core/natural-order.ts';
 import { capitalize } from '../../core/phrases.ts';
 import type { StoreStatus } from '../common/api-types.ts';
 import { usageError } from '../common/cli-error.ts';
@@ -86,7 +87,8 @@ function formatStore(status: StoreStatus): string {
     ['Prefix', prefix ?? ''],
     ['This manager', `${manager?.state ?? 'unknown'}${reason}`],
   ] as const;
-  const rows = managers.map(({ id = '', hostname = '', address = '', ...other }) => [
+  const sorted = managers.toSorted((a, b) => compareNames(a.hostname ?? '', b.hostname ?? ''));
+  const rows = sorted.map(({ id = '', hostname = '', address = '', ...other }) => [
     ...[id, hostname, address],
     other.isLeader === true ? 'Leader' : capitalize(other.state ?? other.reachability ?? ''),
   ]);

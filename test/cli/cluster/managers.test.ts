@@ -378,7 +378,7 @@ test('`init --restore -` sends standard input, whose first line can be the passp
   }
 });
 
-test('`store status` prints the kind of cluster store and the managers', async (t) => {
+test('`store status` prints the kind of cluster store, and the managers by name', async (t) => {
   const manager = { id: 'n1', hostname: 'host1', address: '192.0.2.1:2377' };
   const status = {
     kind: 'etcd',
@@ -386,7 +386,7 @@ test('`store status` prints the kind of cluster store and the managers', async (
     prefix: 'weft/',
     manager: { state: 'waiting', reason: 'no manager leads' },
     managers: [
-      { ...manager, isLeader: true, reachability: 'reachable' },
+      { ...manager, hostname: 'host10', isLeader: true, reachability: 'reachable' },
       { ...manager, id: 'n2', isLeader: false, reachability: 'unreachable' },
     ],
   };
@@ -400,8 +400,8 @@ test('`store status` prints the kind of cluster store and the managers', async (
       'This manager: waiting: no manager leads',
       '',
       'ID        HOSTNAME   ADDRESS          MANAGER STATUS',
-      'n1        host1      192.0.2.1:2377   Leader',
       'n2        host1      192.0.2.1:2377   Unreachable',
+      'n1        host10     192.0.2.1:2377   Leader',
     ),
   );
   const { stdout } = await weft(agent, ['store', 'status', '--format', 'json']);
