@@ -13,6 +13,7 @@ import { join } from 'node:path';
 import { eventually } from '../support/lab/cluster.ts';
 import { resetHost } from '../support/lab/host-reset.ts';
 import type { Lab, LabHost } from '../support/lab/lab.ts';
+import { uniqueHex } from '../support/unique.ts';
 
 const CACHE = '/var/cache/weft-tests';
 /** Packages beyond Debian's base: systemd, weft's dependencies, and the tools of the tests. */
@@ -29,8 +30,20 @@ const REBOOTED = 133;
 const DOCKER_UNIT = `[Service]
 Environment="DOCKER_OPTS=--exec-opt native.cgroupdriver=systemd"
 ExecStartPre=/bin/sh -c 'for path in $$(findmnt -lno TARGET -t cgroup); do case $$path in \
-  */systemd) ;; */devices|*/freezer) mount -o remount,bind,rw $$path ;; *) umount $$path ;; esac; done'
+  */systemd) ;; */devices|*/freezer) mount -o remount,bind,rw $$path ;; *) umount --lazy $$path ;; esac; done'
 `;
+
+/** Cgroups of all boots in this process. */
+const usedGroups: string[] = [];
+
+/** Script that builds the image `box`. Its database needs longer to stop than Docker's default of 10 s. */
+export const BUILD_IMAGE = `mkdir -p /tmp/box/bin /tmp/box/www && cd /tmp/box
+  cp -L --parents $(ldd /bin/busybox | grep -o '/[^ ]*') /bin/busybox .
+  for name in sh httpd sleep; do ln -s busybox bin/$name; done
+  echo '{"version":"1"}' >www/index.html
+  echo 'trap "exit 0" TERM; httpd -f -h /www & wait' >web
+  echo 'trap "sleep 12; echo stop >>/data/log; exit 0" TERM; echo start >>/data/log; sleep 1d & wait' >db
+  tar -c . | docker import - box`;
 
 /** Returns the root of a Debian release without Node. The first call runs debootstrap. */
 export function debianRoot(release: string, extras: readonly string[] = []): string {
@@ -67,7 +80,6 @@ export class DebianHost {
   readonly #root: string;
   readonly #shared: string;
   #initPid = 0;
-  #boots = 0;
   #nspawn: { readonly child: ChildProcess; readonly exited: Promise<unknown[]> } | undefined;
 
   private constructor(lab: Lab, host: LabHost, root: string, shared: string) {
@@ -79,15 +91,34 @@ export class DebianHost {
 
   /** @param shared - Folder that the system sees as `/mnt`, read-only. */
   static async boot(lab: Lab, name: string, image: string, shared: string): Promise<DebianHost> {
-    const host = lab.addHost(name);
-    const root = join(lab.folder, name);
-    await lab.exec(host, ['cp', '-a', '--reflink=auto', image, root], COMMAND_TIMEOUT_MS);
-    await lab.exec(host, ['sh', '-c', `echo ${name} > ${root}/etc/hostname`]);
+    return await DebianHost.bootOn(lab, lab.addHost(name), image, shared);
+  }
+
+  /**
+   * Boots a fresh system with the name and the address of a lab host, which must run no other.
+   *
+   * @param diskSize - Size of an ext4 file system for the root. By default, it shares the machine's.
+   */
+  static async bootOn(
+    lab: Lab,
+    host: LabHost,
+    image: string,
+    shared: string,
+    diskSize?: string,
+  ): Promise<DebianHost> {
+    const root = mkdtempSync(join(lab.folder, `${host.name}-`));
+    if (diskSize !== undefined) {
+      execFileSync('mkfs.ext4', ['-q', `${root}.ext4`, diskSize]);
+      execFileSync('mount', ['-o', 'loop', `${root}.ext4`, root]);
+    }
+    await lab.exec(host, ['cp', '-aT', '--reflink=auto', image, root], COMMAND_TIMEOUT_MS);
+    writeFileSync(join(root, 'etc/hostname'), `${host.name}\n`);
+    writeFileSync(join(root, 'etc/machine-id'), `${uniqueHex(16)}\n`);
     const dropIns = join(root, 'etc/systemd/system/docker.service.d');
     mkdirSync(dropIns);
     writeFileSync(join(dropIns, 'lab.conf'), DOCKER_UNIT);
     const booted = new DebianHost(lab, host, root, shared);
-    await booted.#start();
+    await booted.powerOn();
     return booted;
   }
 
@@ -97,16 +128,42 @@ export class DebianHost {
     await this.#nspawn?.exited;
   }
 
+  /** Ends a running system at once, and without a last packet. */
+  async cutPower(): Promise<void> {
+    if (!this.#isOn) return;
+    this.#lab.setLink(this.host, false);
+    process.kill(this.#initPid, 'SIGKILL');
+    await this.#nspawn?.exited;
+    this.#reset();
+  }
+
   /** Runs `reboot` in the system, and boots it with a new network stack after `whileOff`. */
   async reboot(whileOff?: () => Promise<unknown>): Promise<void> {
     await this.sh('systemd-run --no-block reboot');
+    await this.finishReboot(whileOff);
+  }
+
+  /** Like {@link reboot}, for a system that has already got the command. */
+  async finishReboot(whileOff?: () => Promise<unknown>): Promise<void> {
     const [code] = (await this.#nspawn?.exited) ?? [];
     if (code !== REBOOTED) throw new Error(`${this.host.name} has ended with ${code}`);
     this.#lab.setLink(this.host, false);
-    resetHost(this.#lab, { host: this.host, runDirectory: join(this.#root, 'run') });
+    this.#reset();
     await whileOff?.();
-    this.#lab.setLink(this.host, true);
-    await this.#start();
+    await this.powerOn();
+  }
+
+  /** Returns the path at which this machine has a file of the system. */
+  pathOf(path: string): string {
+    return join(this.#root, path);
+  }
+
+  get #isOn(): boolean {
+    return this.#nspawn?.child.exitCode === null && this.#nspawn.child.signalCode === null;
+  }
+
+  #reset(): void {
+    resetHost(this.#lab, { host: this.host, runDirectory: this.pathOf('run') });
   }
 
   /** Repeats a script until it succeeds, and returns its output. */
@@ -115,12 +172,14 @@ export class DebianHost {
     return eventually(script, attempt, DEADLINE_MS);
   }
 
-  async #start(): Promise<void> {
+  /** Boots the system, and waits until its units have started. */
+  async powerOn(): Promise<void> {
     const [lab, host, root, shared] = [this.#lab, this.host, this.#root, this.#shared];
     const { name } = host;
-    this.#boots += 1;
+    lab.setLink(host, true);
     // Each systemd needs a cgroup tree of its own, and this machine may have no systemd to make one.
-    const groups = ownControlGroups().map((group) => join(group, `${host.netns}-${this.#boots}`));
+    const boot = `${host.netns}-${uniqueHex(3)}`;
+    const groups = ownControlGroups().map((group) => join(group, boot));
     const enter = groups.map((group) => `mkdir ${group} && echo $$ > ${group}/cgroup.procs`);
     const nspawn = [
       ...['systemd-nspawn', '--boot', '--quiet', '--register=no', '--keep-unit', '-D', root],
@@ -128,7 +187,7 @@ export class DebianHost {
       `--network-namespace-path=/run/netns/${host.netns}`,
       '--console=read-only', // A console that nobody reads fills up, and blocks systemd.
       ...[
-        '--capability=CAP_NET_ADMIN,CAP_BPF,CAP_PERFMON',
+        '--capability=CAP_NET_ADMIN,CAP_BPF,CAP_PERFMON,CAP_IPC_LOCK',
         '--system-call-filter=bpf pidfd_getfd @keyring',
       ],
     ];
@@ -138,8 +197,8 @@ export class DebianHost {
     // The system must not share this process's standard output, which carries the test's results.
     const child = lab.spawn(host, command, { env });
     for (const stream of [child.stdout, child.stderr]) stream?.pipe(process.stderr, { end: false });
-    // This hook runs after the lab has killed its processes, also after a failure.
-    process.once('exit', () => spawnSync('find', [...groups, '-depth', '-type', 'd', '-delete']));
+    if (usedGroups.length === 0) process.once('exit', removeUsedGroups);
+    usedGroups.push(...groups);
     this.#nspawn = { child, exited: once(child, 'exit') };
     const findInit = async () => lab.pids(host).find((pid) => commandOf(pid) === 'systemd');
     this.#initPid = await eventually('systemd runs', findInit);
@@ -154,6 +213,8 @@ export class DebianHost {
    * @throws {Error} if a command of the script fails
    */
   async sh(script: string): Promise<string> {
+    // Another process may have the ID of a former init.
+    if (!this.#isOn) throw new Error(`Cannot run "${script}" on ${this.host.name}: it is off`);
     const command = [
       ...['nsenter', '--all', '--target', String(this.#initPid), 'env', '-i', 'HOME=/root'],
       ...['PATH=/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin', 'DEBIAN_FRONTEND=noninteractive'],
@@ -166,6 +227,11 @@ export class DebianHost {
       });
     return stdout;
   }
+}
+
+/** Runs after the lab has killed its processes, also after a failure. */
+function removeUsedGroups(): void {
+  spawnSync('find', [...usedGroups, '-depth', '-type', 'd', '-delete']);
 }
 
 /** Returns this process's cgroup in each hierarchy that systemd or Docker needs. */

@@ -4,16 +4,8 @@ import { join } from 'node:path';
 import { test } from 'tap';
 import { Lab } from '../support/lab/lab.ts';
 import { Load } from '../support/traffic/load.ts';
-import { buildPackage, DebianHost, debianRoot } from './debian-host.ts';
+import { BUILD_IMAGE, buildPackage, DebianHost, debianRoot } from './debian-host.ts';
 
-/** Builds the image `box`. Its database needs longer to stop than Docker's default of 10 s. */
-const BUILD_IMAGE = `mkdir -p /tmp/box/bin /tmp/box/www && cd /tmp/box
-  cp -L --parents $(ldd /bin/busybox | grep -o '/[^ ]*') /bin/busybox .
-  for name in sh httpd sleep; do ln -s busybox bin/$name; done
-  echo '{"version":"1"}' >www/index.html
-  echo 'trap "exit 0" TERM; httpd -f -h /www & wait' >web
-  echo 'trap "sleep 12; echo stop >>/data/log; exit 0" TERM; echo start >>/data/log; sleep 1d & wait' >db
-  tar -c . | docker import - box`;
 const CREATE = 'weft service create --detach --no-resolve-image';
 const DATABASE_LOG = 'xargs </var/lib/docker/volumes/data/_data/log';
 const CONTAINERS = 'docker ps --quiet | sort';
