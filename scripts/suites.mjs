@@ -233,8 +233,8 @@ export const SUITES = {
     timeoutSeconds: 3_000,
   },
   packages: {
-    about: "every package, the .deb on booted Debian hosts, and the DaemonSet's pod",
-    files: ['packages/{daemon-set,debian-package,managers,reboots}'],
+    about: "every package, the .deb and the guides on booted Debian hosts, and the DaemonSet's pod",
+    files: ['packages/{daemon-set,debian-package,managers,reboots}', 'packages/guides/*'],
     repeats: ['e2e/agent/installed-forms'],
     variants: [{ WEFT_FORMS: 'all' }],
     programs: { ...PACKAGE_PROGRAMS, ...PACKAGE_TEST_PROGRAMS },
