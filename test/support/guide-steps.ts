@@ -78,7 +78,8 @@ export function stepRunner(t: Test, steps: Step[], shell: Shell) {
 async function runStep(t: Test, { command, shown }: Step, shell: Shell): Promise<string> {
   const [line = ''] = command.split('\n');
   const { stdout, stderr } = await (/#.*\bfails\b/.test(line) ? failing(shell) : shell)(command);
-  const output = stdout + stderr;
+  // After a carriage return in a comment, tap's parser loses the rest of the subtest.
+  const output = (stdout + stderr).replaceAll(/\r\n?/g, '\n');
   t.comment(`$ ${line}\n${output}`.slice(0, COMMENT_CHARS_MAX));
   if (shown !== undefined) {
     t.ok(looksLike(output, shown), `the guide shows the output of: ${line}`, { shown, output });

@@ -1,9 +1,10 @@
 // Configurations that real hosts have before weft arrives. Each profile prepares the host of a
 // site.
 
-import { cpSync, mkdirSync, readFileSync } from 'node:fs';
+import { cpSync, mkdirSync } from 'node:fs';
 import { formatHostPort } from '../../../src/core/net/ip.ts';
 import { DockerEngine, engineSocket } from '../../support/docker/docker-engine.ts';
+import { readGuide, stepsOf } from '../../support/guide-steps.ts';
 import { eventually } from '../../support/lab/cluster.ts';
 import type { Lab, LabHost } from '../../support/lab/lab.ts';
 
@@ -151,10 +152,10 @@ function confine(
 
 /** Returns the commands that the guide lists for a firewall, adapted to the lab's nodes. */
 function documentedSteps(heading: string): string {
-  const page = readFileSync(`${ROOT}docs/guide/firewall.md`, 'utf8');
-  const section = page.split(/^#+ /m).find((text) => text.startsWith(`${heading}\n`));
-  const commands = section?.match(/^ {4}\S.*/gm);
-  if (!commands) throw new Error(`Expected commands under "${heading}" in docs/guide/firewall.md`);
+  const sections = readGuide('firewall.md').split(/^## /m);
+  const section = sections.find((text) => text.startsWith(`${heading}\n`)) ?? '';
+  const commands = stepsOf(section).map(({ command }) => command);
+  if (commands.length === 0) throw new Error(`Expected commands under "${heading}" in firewall.md`);
   return commands.join('\n').replaceAll('192.0.2.0/24', NODES);
 }
 
@@ -232,6 +233,28 @@ export const HOST_PROFILES: readonly HostProfile[] = [
         120_000,
       );
       await lab.exec(host, confined(documentedSteps('firewalld')), 180_000);
+      expectClosedPort(site);
+    },
+  },
+  {
+    name: 'nftables that drops by default',
+    async prepare(site) {
+      const chain = (hook: string) =>
+        `nft add chain inet filter ${hook} '{ type filter hook ${hook} priority 0; policy drop; }'`;
+      const own = ['iif lo', 'meta l4proto ipv6-icmp', `tcp dport ${OPEN_PORT}`].map(
+        (match) => `nft add rule inet filter input ${match} accept`,
+      );
+      const table = ['nft add table inet filter', chain('input'), chain('forward')];
+      await run(site, site.host, [...table, ...own, documentedSteps('nftables')].join('\n'));
+      expectClosedPort(site);
+    },
+  },
+  {
+    name: 'iptables that drops by default',
+    async prepare(site) {
+      const own = `iptables -P INPUT DROP; iptables -P FORWARD DROP
+        iptables -A INPUT -i lo -j ACCEPT; iptables -A INPUT -p tcp --dport ${OPEN_PORT} -j ACCEPT`;
+      await run(site, site.host, `${own}\n${documentedSteps('iptables')}`);
       expectClosedPort(site);
     },
   },

@@ -131,8 +131,7 @@ export class GuideLab {
     const token = command.includes(TOKEN) ? await this.manager.sh('weft join-token -q worker') : '';
     const script = `cd; ${command.replace(TOKEN, token.trim())}`;
     const outputs = await Promise.all(hosts.map((host) => host.sh(script)));
-    // dpkg prints carriage returns. After one in a comment, tap drops the rest of the test.
-    return { stdout: outputs.join('').replaceAll(/\r\n?/g, '\n'), stderr: '' };
+    return { stdout: outputs.join(''), stderr: '' };
   }
 
   #hostsOfStep(command: string): DebianHost[] {
