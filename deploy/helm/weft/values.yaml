@@ -74,15 +74,18 @@ cni:
 
 metrics:
   # True serves the metrics on each node's InternalIP instead of loopback, without authentication.
+  # A --metrics-addr in `extraArgs` wins.
   enabled: false
   port: 9477
   # These two objects need the Prometheus Operator. Give them the labels that your Prometheus selects.
   podMonitor:
+    # True scrapes each node every 15 s.
     enabled: false
     labels: {}
-    # Labels of all series, such as `cluster: production`.
+    # Labels of all series, such as `cluster: production`, or another `job`.
     targetLabels: {}
   prometheusRule:
+    # True creates the alerts. One release per Prometheus is enough.
     enabled: false
     labels: {}
   # ConfigMap with the Grafana dashboard. Without labels, it gets `grafana_dashboard: "1"`.
