@@ -129,6 +129,6 @@ async function lateReplacements(
   });
 }
 
-function hasEnded({ Status }: Task): boolean {
+export function hasEnded({ Status }: Task): boolean {
   return ENDED.test(Status?.State ?? '');
 }

@@ -34,9 +34,10 @@ import {
 } from '../service/task-table.ts';
 import { runWait, type WaitDeps } from '../service/wait-clock.ts';
 import { AVAILABILITY } from './cluster-settings.ts';
+import { constraintWarnings } from './constraint-warnings.ts';
 import { readMovingTasks, waitForDrain } from './drain-progress.ts';
 import { warnAboutLabels } from './label-warnings.ts';
-import { readVolumesOn, warnAboutVolumes } from './node-volumes.ts';
+import { leftVolumeWarnings, readVolumesOn } from './node-volumes.ts';
 import { readPrimaryKey, waitForRemoval } from './removal-progress.ts';
 
 const NODE_COLUMNS: readonly Column[] = [
@@ -165,7 +166,9 @@ function addRoleCommand(
           cli.terminal.write(`Node ${reference} is already a ${role}.\n`);
           return;
         }
+        const warnings = await constraintWarnings(cli, current, { ...current.Spec, Role: role });
         await changeNode(client, current, (spec) => ({ ...spec, Role: role }));
+        cli.terminal.writeError(warnings);
         cli.terminal.write(
           role === 'manager'
             ? `Node ${reference} promoted to a manager in the cluster.\n`
@@ -199,8 +202,9 @@ async function updateNode(cli: Cli, reference: string, options: UpdateOptions): 
   const drains = options.availability === 'drain';
   const volumes = drains ? await readVolumesOn(cli, node.ID) : [];
   const moving = drains && options.wait === true ? await readMovingTasks(client, node) : [];
+  const warnings = await constraintWarnings(cli, node, updateNodeSpec(node.Spec ?? {}, options));
   await changeNode(client, node, (spec) => updateNodeSpec(spec, options));
-  warnAboutVolumes(cli, volumes);
+  cli.terminal.writeError(warnings + leftVolumeWarnings(volumes));
   warnAboutLabels(cli.terminal, 'node', options.labelAdd);
   cli.terminal.write(`${reference}\n`);
   if (options.wait !== true) return;

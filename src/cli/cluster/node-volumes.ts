@@ -13,8 +13,9 @@ export async function readVolumesOn(cli: Cli, nodeId: string | undefined): Promi
     .map((volume) => ({ ...volume, release: releaseCommandOf(volume, all) }));
 }
 
-/** Names the tasks that wait, or lose their data, because the node of `volumes` is drained. */
-export function warnAboutVolumes({ terminal }: Cli, volumes: readonly Releasable[]): void {
+/** Names the tasks that wait, or lose their data, because they must leave the node of `volumes`. */
+export function leftVolumeWarnings(volumes: readonly Releasable[]): string {
+  let warnings = '';
   for (const { Name, Node, Binding, Users, release } of volumes) {
     if (Binding === 'none') continue;
     const volume = `volume ${Name} on ${Node.Hostname}`;
@@ -25,7 +26,8 @@ export function warnAboutVolumes({ terminal }: Cli, volumes: readonly Releasable
     for (const user of Users) {
       const hasTask = user.State === 'active' || user.State === 'waiting' || user.HasSuccessor;
       if (user.Slot === undefined || !hasTask) continue;
-      terminal.writeError(`Warning: task ${userName(user)} ${outcome}\n`);
+      warnings += `Warning: task ${userName(user)} ${outcome}\n`;
     }
   }
+  return warnings;
 }

@@ -324,7 +324,7 @@ test('`node promote` and `node demote` change roles, and report nodes that alrea
     promoted.stdout,
     lines('Node host2 promoted to a manager in the cluster.', 'Node self is already a manager.'),
   );
-  t.same(agent.requests[1], {
+  t.same(agent.requests[2], {
     request: 'POST /nodes/n2/update',
     query: { version: '3' },
     body: { Role: 'manager', Labels: { a: 'b' } },

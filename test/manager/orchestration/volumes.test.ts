@@ -38,6 +38,34 @@ test('a task stays with its volume through updates, restarts, rollbacks and cana
   t.equal(lab.manager.state.revision, revision, 'a settled cluster writes nothing');
 });
 
+test('a change of role or labels names the tasks that lose their node, and their volumes', async (t) => {
+  const { weft, places, create, createOn } = await start(t);
+  await weft('node update --label-add disk=ssd b');
+  await createOn('b', 'db', `${DATA} --constraint node.role==worker`);
+  await createOn('b', 'logs', `${LOG} --constraint node.ip==192.0.2.0/24`);
+  await create('web', '--constraint node.labels.disk==ssd');
+  const warning = (task: string, constraint: string, outcome = 'stops there') =>
+    `Warning: task ${task} no longer meets its constraint ${constraint} on b, and ${outcome}\n`;
+  const db = `${warning('db.1', 'node.role==worker')}Warning: task db.1 waits for volume data on b; to start it elsewhere without that data: weft volume release --node b data\n`;
+  t.equal(await weft('node update --label-add zone=east b'), '');
+  t.equal(await weft('node promote c'), '');
+  for (const command of ['node promote b', 'node update --role manager b']) {
+    t.equal(await weft(command), db);
+    t.match(await places('db'), [/^no suitable node \(volume data is on node b/]);
+    t.equal(await weft('node demote b'), '');
+    t.same(await places('db'), ['b']);
+  }
+  t.equal(await weft('node update --label-rm disk b'), warning('web.1', 'node.labels.disk==ssd'));
+  await weft('node update --availability pause b');
+  t.equal(
+    await weft('node promote b'),
+    warning('db.1', 'node.role==worker', 'stops when that node is active again'),
+  );
+  t.same(await places('db'), ['b']);
+  await create('boss', '--constraint node.role==manager --constraint node.hostname==c');
+  t.match(await weft('node demote c'), /^Warning: task boss.1 .* node.role==manager on c, and/);
+});
+
 test('a drain names the task, which waits until the node returns or the volume is released', async (t) => {
   const { run, weft, places, createOn, list } = await start(t);
   await createOn('b', 'db', `${DATA} ${LOG}`);
