@@ -20,7 +20,7 @@ export type BackupErrorDetail =
   /** The given unlock key or passphrase is wrong. */
   | { readonly code: 'BACKUP_KEY_WRONG'; readonly path: string; readonly lock: BackupLock };
 
-/** Kind of secret that protects a locked backup. */
+/** Kind of secret that protects a locked backup, and the name of its flag in `weft init`. */
 export type BackupLock = 'unlock-key' | 'passphrase';
 
 const LOCK_WORDS: Readonly<Record<BackupLock, string>> = {
@@ -51,7 +51,7 @@ function describe(detail: BackupErrorDetail): string {
     case 'BACKUP_DAMAGED':
       return `it is damaged (${detail.reason}), use another backup`;
     case 'BACKUP_LOCKED':
-      return `it is locked, expected ${LOCK_WORDS[detail.lock]}`;
+      return `it is locked, expected ${LOCK_WORDS[detail.lock]}: add "--${detail.lock} -" to enter it`;
     case 'BACKUP_KEY_WRONG':
       return `the given key does not open it, expected ${LOCK_WORDS[detail.lock]}`;
   }

@@ -167,6 +167,8 @@ test('a restore explains why it cannot use a locked, damaged, newer or foreign b
     ['locked', unlockKey, undefined, /it is locked, expected the cluster's unlock key \(SWMKEY-1/],
     ['wrong', unlockKey, createUnlockKey(), /does not open it, expected the cluster's unlock key/],
     ['no key', unlockKey, 'x', /does not open it, expected the cluster's unlock key/],
+    ['flag of the key', unlockKey, undefined, /: add "--unlock-key -" to enter it$/],
+    ['no passphrase', 'first', undefined, /expected the passphrase .*: add "--passphrase -"/],
     ['wrong passphrase', 'first', 'second', /does not open it, expected the passphrase/],
   ];
   for (const [title, lock, given, message] of cases) {

@@ -84,12 +84,14 @@ const INIT_FLAGS = [
     nonEmpty,
   ),
   flag(
-    '--unlock-key <key>',
+    '--passphrase <text>',
     'Passphrase or unlock key of the backup; "-" prompts for it, or with "--restore -" reads the first line',
   ),
+  flag('--unlock-key <key>', 'Same as --passphrase').conflicts('passphrase'),
   flag('--force-new-cluster', 'Recover from a lost quorum, with this node as the only manager'),
 ];
 type InitOptions = Parsed<typeof INIT_FLAGS>;
+const SECRET_FLAGS = ['--passphrase', '--unlock-key'];
 
 export function fillInit(command: WeftCommand, cli: Cli): void {
   command.addFlags(INIT_FLAGS).action((options: InitOptions) => initCluster(cli, command, options));
@@ -120,9 +122,9 @@ async function initCluster(cli: Cli, command: Command, options: InitOptions): Pr
 
 /**
  * Rejects flags that `--force-new-cluster` or `--restore` would ignore, because the recovered
- * cluster keeps its settings. Also rejects `--unlock-key` without `--restore`.
+ * cluster keeps its settings. Also rejects a backup's secret without `--restore`.
  */
-function checkFlags(command: Command, { restore, forceNewCluster, unlockKey }: InitOptions): void {
+function checkFlags(command: Command, { restore, forceNewCluster }: InitOptions): void {
   const given = command.options
     .filter((option) => command.getOptionValueSource(option.attributeName()) === 'cli')
     .filter((option) => command.getOptionValue(option.attributeName()) !== false)
@@ -134,15 +136,16 @@ function checkFlags(command: Command, { restore, forceNewCluster, unlockKey }: I
   };
   if (forceNewCluster === true && restore === undefined)
     refuseOthers('--force-new-cluster', [], 'its');
+  const secretFlag = given.find((name) => SECRET_FLAGS.includes(name));
   if (restore !== undefined) {
-    const own = ['--unlock-key', '--advertise-addr', '--listen-addr', '--force-new-cluster'];
+    const own = [...SECRET_FLAGS, '--advertise-addr', '--listen-addr', '--force-new-cluster'];
     refuseOthers(
       '--restore',
       [...own, ...STATE_FLAGS.map(({ long = '' }) => long)],
       "the backup's",
     );
-  } else if (unlockKey !== undefined) {
-    throw usageError('Cannot use --unlock-key without --restore: expected a backup to decrypt');
+  } else if (secretFlag !== undefined) {
+    throw usageError(`Cannot use ${secretFlag} without --restore: expected a backup to decrypt`);
   }
 }
 
@@ -174,12 +177,14 @@ async function initRequest(cli: Cli, options: InitOptions): Promise<InitRequest>
 
 async function restoreRequest(
   cli: Cli,
-  { restore, unlockKey }: InitOptions,
+  { restore, passphrase, unlockKey }: InitOptions,
 ): Promise<InitRequest['Restore']> {
   const { terminal } = cli;
   if (restore === undefined) return undefined;
+  const given = passphrase ?? unlockKey;
   if (restore !== '-') {
-    const Secret = unlockKey && (await secretOf(terminal, unlockKey, 'unlock key'));
+    const what = passphrase === undefined ? 'unlock key' : 'passphrase';
+    const Secret = given && (await secretOf(terminal, given, what));
     return { Path: agentPath(cli, restore), ...definedFields({ Secret }) };
   }
   const hasInput = terminal.redirectedInput() !== undefined;
@@ -190,7 +195,7 @@ async function restoreRequest(
       'Cannot restore from standard input: expected a backup from a file or a pipe, and -i for "kubectl exec"',
     );
   }
-  if (unlockKey !== '-') return { Content: input, ...definedFields({ Secret: unlockKey }) };
+  if (given !== '-') return { Content: input, ...definedFields({ Secret: given }) };
   const start = input.indexOf('\n') + 1;
   return { Content: input.slice(start), Secret: input.slice(0, start).trim() };
 }

@@ -73,6 +73,8 @@ for (const [flags, body, secret] of [
     { Restore: { Path: '/b', Secret: KEY }, AdvertiseAddr: 'eth0' },
   ],
   [['--restore', '/b', '--unlock-key', '-'], { Restore: { Path: '/b', Secret: 'typed' } }, 'typed'],
+  [['--restore', '/b', '--passphrase', '-'], { Restore: { Path: '/b', Secret: 'typed' } }, 'typed'],
+  [['--restore', '/b', '--passphrase', 'known'], { Restore: { Path: '/b', Secret: 'known' } }],
 ] as const) {
   test(`\`init ${flags.join(' ').slice(0, 60)}\` sends only those settings to the agent`, async (t) => {
     const agent = await startFakeAgent(t, ROUTES);
@@ -131,6 +133,12 @@ for (const [argv, message] of [
   [['init', '--etcd', 'e:2379'], /expected http:\/\/host:port or https:\/\/host:port/],
   [['init', '--unlock-key', 'secret'], /^weft: Cannot use --unlock-key without --restore/],
   [['init', '--restore', 'b', '--unlock-key', '-'], /Cannot continue without the unlock key/],
+  [['init', '--passphrase', 'secret'], /^weft: Cannot use --passphrase without --restore/],
+  [['init', '--restore', 'b', '--passphrase', '-'], /Cannot continue without the passphrase/],
+  [
+    ['init', '--restore', 'b', '--passphrase', 'a', '--unlock-key', 'b'],
+    /--unlock-key.*--passphrase/,
+  ],
   [['init', '--restore', '-'], /standard input: expected a backup .* -i for "kubectl exec"/],
   [['init', '--restore', 'b', '--autolock'], /--autolock with --restore: .* the backup's settings/],
   [['init', '--force-new-cluster', '--ha'], /^weft: Cannot use --ha with --force-new-cluster: the/],
@@ -370,6 +378,7 @@ test('`init --restore -` sends standard input, whose first line can be the passp
     [[], Content, { Content }],
     [['--unlock-key', KEY], Content, { Content, Secret: KEY }],
     [['--unlock-key', '-'], `two words\r\n${Content}`, { Content, Secret: 'two words' }],
+    [['--passphrase', '-'], `two words\n${Content}`, { Content, Secret: 'two words' }],
   ] as const) {
     const agent = await startFakeAgent(t, ROUTES);
     const options = { redirectedInput: 'pipe', files: { '-': input } } as const;

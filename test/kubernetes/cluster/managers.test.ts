@@ -138,7 +138,7 @@ test('a backup passes through kubectl exec, and its restore moves to external et
   const restore = (passphrase: string) =>
     shell(
       one,
-      `{ echo '${passphrase}'; cat ${BACKUP}; } | weft init --restore - --unlock-key - --force-new-cluster`,
+      `{ echo '${passphrase}'; cat ${BACKUP}; } | weft init --restore - --passphrase - --force-new-cluster`,
     );
   await t.rejects(restore('wrong'), /the given key does not open it/);
   t.match(await restore('pass phrase'), 'Cluster initialized');
