@@ -113,7 +113,7 @@ async function initCluster(cli: Cli, command: Command, options: InitOptions): Pr
   if (options.autolock === true) terminal.write(`\n${unlockAdvice(await client.unlockKey())}`);
   if (options.restore !== undefined) {
     terminal.writeError(
-      'Warning: no task waits for the volumes of a node that joined after the backup; join such nodes again before you deploy\n',
+      'Warning: If nodes joined after the backup, join them again before you deploy. Until then, the cluster does not know their volumes, so a task could start on another node with an empty one.\n',
     );
   }
   await reportAssumedNat(cli, options);

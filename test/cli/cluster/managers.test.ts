@@ -372,6 +372,11 @@ test('`store backup -` writes only the backup to standard output, unless that is
   t.same(agent.requests, [{ request: 'POST /weft/store/export', body: { Secret: 'typed' } }]);
 });
 
+test('`init --restore` says what to do with later nodes, and why', async (t) => {
+  const { stderr } = await weft(await startFakeAgent(t, ROUTES), ['init', '--restore', '/b']);
+  t.match(stderr, /^Warning: If nodes joined after the backup, join them again .* their volumes/);
+});
+
 test('`init --restore -` sends standard input, whose first line can be the passphrase', async (t) => {
   const Content = 'header\ntrailer\n';
   for (const [flags, input, Restore] of [

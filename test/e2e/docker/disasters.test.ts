@@ -42,7 +42,7 @@ test('PostgreSQL keeps every acknowledged row through disasters', {
   const restore = async (backup: string) => {
     await weft('leave --force');
     const { stderr } = await weft(`init --restore ${file(backup)}`);
-    assert.match(stderr, /a node that joined after the backup/);
+    assert.match(stderr, /If nodes joined after the backup, join them again/);
   };
   const bootManagerFrom = async (disk: string, keptAs: string) => {
     await manager.kill();
