@@ -49,6 +49,8 @@ export class LoneProxy {
   readonly netns = `weft-p${uniqueHex(4)}`;
   /** Lines of the proxy's standard output. */
   readonly log: string[] = [];
+  /** Lines of its standard error. */
+  readonly errors: string[] = [];
   readonly socket: ProxySocket;
   readonly #sockets = new KeptDescriptors();
   readonly #t: Pick<Test, 'teardown'>;
@@ -83,15 +85,20 @@ export class LoneProxy {
       config.replaceAll(`:${PROXY_PORTS.http}`, ':80').replaceAll(`:${PROXY_PORTS.https}`, ':443'),
     );
     createInterface({ input: child.stdout }).on('line', (line) => proxy.log.push(line));
-    const errors = text(child.stderr);
+    const errors = createInterface({ input: child.stderr });
+    errors.on('line', (line) => proxy.errors.push(line));
+    const closed = once(errors, 'close');
     t.teardown(async () => {
       child.kill('SIGKILL');
-      await errors;
+      await closed;
       proxy.#sockets.close();
       await deleteNetns(netns);
     });
     await eventually('HAProxy listens', async () => {
-      if (child.exitCode !== null) throw new Error(`HAProxy has exited: ${await errors}`);
+      if (child.exitCode !== null) {
+        await closed;
+        throw new Error(`HAProxy has exited: ${proxy.errors.join('\n')}`);
+      }
       return await proxy.socket.send('show version').catch(() => undefined);
     });
     return proxy;

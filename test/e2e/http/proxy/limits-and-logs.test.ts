@@ -3,6 +3,7 @@ import { EventEmitter, once } from 'node:events';
 import { connect } from 'node:http2';
 import { test } from 'tap';
 import { FAILURE_RING } from '../../../../src/protocol/http-protocol.ts';
+import { CONFIG_SETTINGS } from '../../../../src/protocol/options/proxy-settings.ts';
 import { describeRequest, echoServer } from '../../../support/http/echo-server.ts';
 import { HAPROXY_VERSIONS, LoneProxy } from '../../../support/http/lone-proxy.ts';
 import { canMakeLab } from '../../../support/lab/lab.ts';
@@ -11,6 +12,16 @@ const skip = !canMakeLab() && 'needs root';
 const CANARY = { canary: {} } as never;
 
 for (const version of HAPROXY_VERSIONS) {
+  test(`HAProxy ${version} starts without warnings`, { skip }, async (t) => {
+    const { TrustedProxies, ProxyProtocol, AccessLog } = CONFIG_SETTINGS;
+    const all = {
+      [TrustedProxies.label]: '10.2.0.0/16',
+      [ProxyProtocol.label]: '10.3.0.0/16',
+      [AccessLog.label]: 'on',
+    };
+    for (const labels of [{}, all]) t.same((await LoneProxy.start(t, version, labels)).errors, []);
+  });
+
   test(`limits and errors of HAProxy ${version}`, { skip }, async (t) => {
     const proxy = await LoneProxy.start(t, version);
     const task = new EventEmitter();

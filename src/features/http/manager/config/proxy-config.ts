@@ -79,13 +79,15 @@ frontend web
   ${addressRules()}
   ${schemeRules()}
   ${forwardingRules(trusted.length > 0)}
-  ${backendRules()}
+  ${destinationRules()}
 
   # Each rule costs time, even if it does not apply.
   http-request allow unless ${has('spelling', 'auth', 'redirect', 'strip')}
   ${spellingRules()}
   ${passwordRules()}
   ${pathRules()}
+
+  ${backendRules()}
 
   ${responseRules()}
 
@@ -172,13 +174,17 @@ function schemeRules(): string {
   ${refuse(503, 'This host name has no certificate yet', needs('none'))}`;
 }
 
+function destinationRules(): string {
+  return `http-request set-var(txn.start) date(0,ms)
+  http-request set-dst var(txn.route),field(2,:)
+  http-request set-dst-port var(txn.route),field(3,:)`;
+}
+
+/** Returns the choice of a backend. HAProxy warns of each `http-request` rule that follows it. */
 function backendRules(): string {
   const uses = (connections: string): string =>
     `{ var(txn.route),field(4,:) -m str ${connections} }`;
-  return `http-request set-var(txn.start) date(0,ms)
-  http-request set-dst var(txn.route),field(2,:)
-  http-request set-dst-port var(txn.route),field(3,:)
-  use_backend sticky%[var(txn.backend)] if ${uses('sticky')}
+  return `use_backend sticky%[var(txn.backend)] if ${uses('sticky')}
   # A client's first request takes no idle connection, so it must not leave one behind.
   use_backend reused%[var(txn.backend)] if ${uses('reuse')} { fe_req_rate gt ${REUSE_REQUESTS_PER_SECOND} } !{ http_first_req }
   use_backend single%[var(txn.backend)]`;
