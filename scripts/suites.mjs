@@ -234,7 +234,10 @@ export const SUITES = {
   },
   packages: {
     about: "every package, the .deb and the guides on booted Debian hosts, and the DaemonSet's pod",
-    files: ['packages/{daemon-set,debian-package,managers,reboots}', 'packages/guides/*'],
+    files: [
+      'packages/{daemon-set,debian-package,managers,npm-package,reboots}',
+      'packages/guides/*',
+    ],
     repeats: ['e2e/agent/installed-forms'],
     variants: [{ WEFT_FORMS: 'all' }],
     programs: { ...PACKAGE_PROGRAMS, ...PACKAGE_TEST_PROGRAMS },
