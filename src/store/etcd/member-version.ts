@@ -22,6 +22,8 @@ export interface MemberVersions {
 
 /** Oldest minor version that has learners, and all flags of a member. */
 const MINOR_MIN = 4;
+/** Minor version in the package weft-etcd. */
+const PACKAGED_MINOR = 5;
 
 /**
  * Minimum patch level of etcd 3.5 for an upgrade to 3.6. With data from an older patch level,
@@ -76,10 +78,12 @@ export function refuseNewMember(
   if (installed.some((one) => one && one.minor >= min && one.minor <= max)) return undefined;
   const names = installed.map((one) => (one ? formatVersion(one) : 'without a version'));
   const given = names.length === 0 ? 'no etcd' : `etcd ${names.join(' and ')}`;
+  const advice =
+    min <= PACKAGED_MINOR && PACKAGED_MINOR <= max ? ': install the package weft-etcd' : '';
   const expected =
     known === undefined
       ? `3.${min} or newer, as in the package weft-etcd`
-      : `3.${min} or 3.${max}, because the cluster has version 3.${min}`;
+      : `3.${min} or 3.${max}, because the cluster has version 3.${min}${advice}`;
   return `${given} ${names.length > 1 ? 'are' : 'is'} installed, expected ${expected}`;
 }
 

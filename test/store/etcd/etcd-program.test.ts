@@ -7,7 +7,7 @@ import { SILENT_LOG } from '../../../src/core/capabilities.ts';
 import { EtcdMember } from '../../../src/store/etcd/etcd-member.ts';
 import { type EtcdPlaces, programForNewMember } from '../../../src/store/etcd/etcd-program.ts';
 import type { MemberStart } from '../../../src/store/etcd/member-flags.ts';
-import { parseVersion } from '../../../src/store/etcd/member-version.ts';
+import { parseVersion, refuseNewMember } from '../../../src/store/etcd/member-version.ts';
 import { eventually } from '../../support/lab/cluster.ts';
 import { ETCD_MISSING } from '../../support/lab/etcd.ts';
 import { EtcdHosts } from '../../support/lab/etcd-hosts.ts';
@@ -31,9 +31,19 @@ for (const [packaged, system, cluster, expected] of [
   ['', '', '', /the program etcd is missing, .*install the package weft-etcd$/],
   ['', '3.3.25', '', /etcd 3\.3\.25 is installed, expected 3\.4 or newer, as in the package/],
   ['', '2.3.8', '', /etcd without a version is installed, expected 3\.4 or newer/],
-  ['', '3.4.23', '3.5.0', /expected 3\.5 or 3\.6, because the cluster has version 3\.5$/],
+  [
+    '',
+    '3.4.23',
+    '3.5.0',
+    /expected 3\.5 or 3\.6, because the cluster has version 3\.5: install the package weft-etcd$/,
+  ],
   ['', '3.6.14', '3.4.0', /etcd 3\.6\.14 is installed, expected 3\.4 or 3\.5/],
-  ['3.5.37', '3.4.23', '3.6.0', /etcd 3\.5\.37 and 3\.4\.23 are installed, expected 3\.6/],
+  [
+    '3.5.37',
+    '3.4.23',
+    '3.6.0',
+    /etcd 3\.5\.37 and 3\.4\.23 are installed, expected 3\.6 .* version 3\.6$/,
+  ],
 ] as const) {
   const given = `packaged ${packaged || 'none'}, system ${system || 'none'}, cluster ${cluster || 'new'}`;
   test(`a new member gets the first etcd that fits: ${given}`, async (t) => {
@@ -45,6 +55,15 @@ for (const [packaged, system, cluster, expected] of [
     else await t.rejects(choice, { message: expected });
   });
 }
+
+test('a host without etcd is told of the package, if its version fits the cluster', async (t) => {
+  const pins = readFileSync('scripts/package/etcd/go.mod', 'utf8');
+  const packaged = parseVersion(/etcd\/server\/v3 v(\S+)/.exec(pins)![1]!);
+  for (const cluster of ['', '3.4.0', '3.5.0', '3.6.0'].map(parseVersion)) {
+    const fits = refuseNewMember([packaged], cluster) === undefined;
+    t.equal(refuseNewMember([], cluster)?.endsWith('the package weft-etcd'), fits);
+  }
+});
 
 test('a member keeps its etcd until that is removed', { skip: ETCD_MISSING }, async (t) => {
   const places = emptyPlaces(t);
