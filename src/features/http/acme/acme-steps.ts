@@ -28,6 +28,8 @@ const COMMON_NAME_CHARS_MAX = 64;
 const TOKEN = /^[\w-]{1,256}$/;
 /** Codes with which OpenSSL and Node.js refuse a server's certificate. */
 const UNTRUSTED = /CERT|SELF_SIGNED|UNABLE_TO_VERIFY|INVALID_CA/;
+/** End of such an error, which advises a flag of Node.js that users cannot pass. */
+const NODE_ADVICE = /;[^;]*--use-system-ca.*/;
 
 /** State of one step. The library has one HTTP client for all accounts, and hides its responses. */
 interface Step {
@@ -72,7 +74,7 @@ acme.axios.interceptors.response.use(
     const { code = '', message } = error;
     const detail = code === 'ERR_CANCELED' ? 'no answer in time' : message || code;
     const type = UNTRUSTED.test(code) ? 'untrusted' : 'unreachable';
-    throw refusal({ type, detail }, 'transient');
+    throw refusal({ type, detail: detail.replace(NODE_ADVICE, '') }, 'transient');
   },
 );
 

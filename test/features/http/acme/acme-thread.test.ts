@@ -136,7 +136,9 @@ test('the client reports what a CA answers', async (t) => {
   t.equal(await client.findOrder(session, 'a.test'), undefined, 'a CA need not list orders');
 
   const untrusting = client.register({ ...account, roots: undefined }, undefined);
-  t.has(await problemOf(untrusting), { type: 'untrusted', outcome: 'transient' });
+  const untrusted = await problemOf(untrusting);
+  t.has(untrusted, { type: 'untrusted', outcome: 'transient' });
+  t.match(untrusted, { detail: /certificate$/ }, "without Node's advice of its own flag");
   server.close().closeAllConnections();
   t.has(await order(), { type: 'unreachable', outcome: 'transient' });
 });
