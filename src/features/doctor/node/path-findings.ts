@@ -208,7 +208,7 @@ export class PathDiagnosis {
     const cutOff = silent.filter(({ code }) => code === 'node-unreachable');
     if (cutOff.length > 1 && cutOff.length === this.#nodes.length - 1) {
       const nodes = this.#nodes.filter(({ isSelf }) => isSelf);
-      const text = `${listNames(nodes)} reaches none of the other nodes, so its link or its network is down.`;
+      const text = `${listNames(nodes)} reaches none of the other nodes, so either their hosts are down, or its own link or network is.`;
       const command = 'ip -brief link && ip route';
       return [{ severity: 'fault', code: 'node-isolated', nodes, text: `Node ${text}`, command }];
     }

@@ -220,7 +220,7 @@ const CASES: readonly (readonly [string, number, Deviations, ...string[]])[] = [
     'a cut-off host',
     3,
     { unexamined: [2, 3], path: () => SILENT },
-    'node-isolated host1: reaches none',
+    'node-isolated host1: reaches none of the other nodes, so either their hosts are down, or its own link',
   ],
   [
     'a duplicate address, seen from outside',
