@@ -49,8 +49,6 @@ export function packDeb(
   { name, version, control, change, scripts = [] }: DebFacts,
 ): string {
   const documents = join(root, 'usr/share/doc', name);
-  // The file `copyright` refers to Debian's own copy of the license.
-  rmSync(join(documents, 'LICENSE'));
   const date = new Date(sourceDateSeconds() * 1000).toUTCString().replace('GMT', '+0000');
   const entry = `${name} (${version}) stable; urgency=medium\n\n  * ${change}\n\n -- ${PACKAGER}  ${date}\n`;
   // A version with a revision is that of another project's program.

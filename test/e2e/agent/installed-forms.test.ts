@@ -65,6 +65,10 @@ for (const [name, install] of Object.entries({ ...NPM_FORMS, ...PACKAGE_FORMS })
     const installation = await install(realpathSync(mkdtempSync(join(lab.folder, 'form-'))));
     if (name in NPM_FORMS) checkNpmFiles(t, installation);
     else checkPackageFiles(t, installation);
+    if (install === unpackDeb) {
+      const license = join(installation.home, '../../share/doc/weft/LICENSE');
+      t.ok(existsSync(license), "the README's link to the license works");
+    }
     const libraries = readFileSync(join(installation.home, 'dist/src/weft.cdx.json'), 'utf8');
     t.match(libraries, '"pkg:npm/zod@', 'scanners find the bundled libraries');
     const [first, second] = await Promise.all([
