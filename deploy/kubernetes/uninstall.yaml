@@ -1,5 +1,5 @@
 # Made by `npm run build:chart` from deploy/helm/weft. See docs/guide/kubernetes.md.
-# sha256: e92b7bc3fe20684eb6e28b6fa57d4a87833ea7ef6e04ecc8ff92dfb7b7f42768
+# sha256: eaf8cad2c83568431806936340b5e72f98ba258c61984e00fe9d54f0d01bff79
 ---
 apiVersion: apps/v1
 kind: DaemonSet

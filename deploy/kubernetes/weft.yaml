@@ -1,5 +1,5 @@
 # Made by `npm run build:chart` from deploy/helm/weft. See docs/guide/kubernetes.md.
-# sha256: bfe34492626611f7502eb36dca80ebe6888807155849af48fd5259c6c0f24354
+# sha256: 75212432aa2b4caf1249ae5775f034c5fe4ba0bfcfd7741648e7203ec913e001
 ---
 apiVersion: v1
 kind: ServiceAccount
