@@ -1,5 +1,5 @@
 // Measures the CPU time that Node and the kernel need for the I/O of one service change, without
-// weft's logic. The result is a lower bound for the row `change` in docs/reference/performance.md.
+// weft's logic. The result is a lower bound for the row `change` of the area `worker`.
 //
 //   npx node bench/experiments/change-floor.ts
 import { type ChildProcess, fork } from 'node:child_process';

@@ -9,8 +9,7 @@ export const ENDPOINT_VALUE_BYTES_MAX = 16_384;
 /**
  * Maximum size of the endpoint table, as counted by {@link EndpointRecord.bytes}. Received changes
  * beyond the limit are dropped. The limit fits 600,000 task endpoints of 424 bytes each. Resident
- * memory is close to the counted size. See "Endpoint table of 100,000 entries" in
- * docs/reference/performance.md.
+ * memory is close to the counted size, as the benchmark's row `table-100000-memory` shows.
  */
 export const TABLE_BYTES_MAX: number = 256 * 1_024 * 1_024;
 /** Maximum total size of this node's own endpoints. Specific to weft. */
