@@ -32,8 +32,11 @@ import { EndpointIndex, type VisibleEntry } from './endpoint-index.ts';
 import { NodeGossipCipher } from './gossip-cipher.ts';
 import { type GossipRoutes, GossipTransport } from './gossip-transport.ts';
 
-/** Takes a peer's untrusted entry, or undefined if the entry is gone. */
-type EntryListener = (nodeId: string, announced: Json | undefined) => void;
+/**
+ * Takes a peer's untrusted entry, or undefined if the entry is gone. `isSilent` is true if it is gone
+ * only because gossip has declared the peer dead.
+ */
+type EntryListener = (nodeId: string, announced: Json | undefined, isSilent?: boolean) => void;
 
 export interface ClusterGossipDeps
   extends Pick<EndpointCacheDeps, 'scope' | 'disk' | 'graceTimes'> {
@@ -423,10 +426,10 @@ export class ClusterGossip {
     onChanged();
   }
 
-  #handleOtherEntries({ node, added, changed, removed }: EndpointChange): void {
+  #handleOtherEntries({ node, added, changed, removed, isSilent }: EndpointChange): void {
     for (const [watched, listener] of this.#watched) {
       const entry = [...added, ...changed].find(({ key }) => key === watched);
-      if (entry !== undefined || removed.includes(watched)) listener(node, entry?.value);
+      if (entry !== undefined || removed.includes(watched)) listener(node, entry?.value, isSilent);
     }
   }
 

@@ -12,6 +12,8 @@ export const RECOVERY_MS = 60_000;
 const QUIET_TICKS = 4;
 /** Number of ticks that each standby gets to take an unclaimed address, before the next one may. */
 const TURN_TICKS = 20;
+/** Number of ticks in which a standby checks a holder that gossip has declared dead. */
+const SILENT_TICKS = 20;
 /** Number of ticks after which an isolated holder gives up. */
 const ISOLATED_TICKS = 12;
 /** Timeout of a handover, in ticks. */
@@ -66,6 +68,8 @@ interface Seat {
   lastHolders: readonly string[];
   /** Last time at which another node claimed the address. */
   claimedAt: number;
+  /** True if the last claim has ended only because gossip has declared its node dead. */
+  isSilent?: boolean;
   /** Time since which this node has seen the last holders, and no others, without a gap. */
   steadySince: number;
   /** Holder that took the address from this node, and has not answered a check since. */
@@ -194,6 +198,13 @@ export class AddressElection {
     this.#links.asked(this.#linkOf(address));
   }
 
+  /** Notes that a node's offer has ended only because gossip has declared the node dead. */
+  silenced(node: string): void {
+    for (const seat of this.#seats.values()) {
+      if (seat.lastHolders.includes(node)) seat.isSilent = true;
+    }
+  }
+
   /** Counts the reachable nodes again after a sign of change, if this node plays a part. */
   recount(): void {
     if (this.offers.addresses.some((address) => this.#isInvolved(address))) {
@@ -216,7 +227,7 @@ export class AddressElection {
     for (const [address, seat] of this.#seats) {
       if (!this.#isInvolved(address)) continue;
       if (this.liveness.reach === 'isolated') this.liveness.checkReach();
-      for (const node of this.#partners(address)) partners.add(node);
+      for (const node of this.#partners(address, seat)) partners.add(node);
       // A successor's announcement can arrive before its claim, and before the assignment.
       if (seat.term !== undefined && this.#now - seat.contestedAt === QUIET_TICKS + 1) {
         this.#reportUnlessClaimed(address);
@@ -261,7 +272,7 @@ export class AddressElection {
       seat.contestedAt = this.#now;
       this.#frames.conflict(address);
       // The announcement of a standby that precedes this node can arrive before its claim.
-      const isFirst = this.#partners(address).every((node) => this.liveness.hasFailed(node));
+      const isFirst = this.#partners(address, seat).every((node) => this.liveness.hasFailed(node));
       if (isNew && isFirst) this.#reportUnlessClaimed(address);
     } else if (seat.waitingSince !== undefined) this.#release(address, seat, 'handover');
     else if (this.liveness.reach !== 'managers') this.#release(address, seat, 'conflict');
@@ -289,7 +300,9 @@ export class AddressElection {
       seat.lastTerm = Math.max(seat.lastTerm, ...lineup.claims.map(({ term }) => term));
       const isNew = rivals.length > 0 && rivals.join() !== seat.lastHolders.join();
       if (isNew || this.#now - seat.claimedAt >= QUIET_TICKS) seat.steadySince = this.#now;
-      if (rivals.length > 0) Object.assign(seat, { lastHolders: rivals, claimedAt: this.#now });
+      if (rivals.length > 0) {
+        Object.assign(seat, { lastHolders: rivals, claimedAt: this.#now, isSilent: false });
+      }
       // The offer of a subnet also covers a new address, for which this host cannot probe yet.
       const isReady = this.#local.places.has(address) && lineup.standbys.includes(this.#self);
       if (seat.term !== undefined) this.#decideAsHolder(address, seat, lineup);
@@ -319,7 +332,7 @@ export class AddressElection {
       this.#release(address, seat, 'isolated');
     } else if (isEligible) {
       // A node that returns, or that gives up its claim, may have announced the address meanwhile.
-      const live = this.#partners(address).filter((node) => !liveness.hasFailed(node));
+      const live = this.#partners(address, seat).filter((node) => !liveness.hasFailed(node));
       const surroundings = JSON.stringify([
         this.#rivals(address).filter((node) => live.includes(node)),
         live,
@@ -356,12 +369,10 @@ export class AddressElection {
     const hasManagers = liveness.reach === 'managers';
     // The side with the managers overrules a holder that is cut off but still answers on the link.
     const mayOverrule = hasManagers && seat.yieldedTo === undefined;
-    // A holder that has just lost its link leaves no other host behind.
-    const isBequeathed =
-      this.#now - seat.claimedAt < QUIET_TICKS &&
-      !seat.lastHolders.some((node) => standbys.includes(node));
     const isEntitled =
-      claims.length > 0 ? mayOverrule || holders.length === 0 : mayOverrule && isBequeathed;
+      claims.length > 0
+        ? mayOverrule || holders.length === 0
+        : mayOverrule && this.#isBequeathed(seat, standbys);
     // A second probe covers the loss of the first. It would delay a failover.
     const probes = holders.length > 0 && !this.#frames.isInUse(address) ? 1 : 2;
     const isFree = isEntitled || (this.#frames.probe(address, probes) && quietTicks >= QUIET_TICKS);
@@ -377,6 +388,24 @@ export class AddressElection {
     else this.#frames.announce(address);
     const suspects = this.#suspects(address, seat);
     this.#effects.push({ kind: 'acquired', address, from: seat.lastHolders, suspects });
+  }
+
+  /** Checks whether the holder has just lost its link or failed, and so leaves no other host behind. */
+  #isBequeathed(seat: Seat, standbys: readonly string[]): boolean {
+    const silent = this.#silentHolders(seat);
+    if (silent.length > 0) return silent.every((node) => this.liveness.hasFailed(node));
+    const isRecent = this.#now - seat.claimedAt < QUIET_TICKS;
+    return isRecent && !seat.lastHolders.some((node) => standbys.includes(node));
+  }
+
+  /**
+   * Lists the holders that gossip has just declared dead. They may live: a node that was cut off
+   * spreads such deaths when it returns.
+   */
+  #silentHolders({ term, isSilent, claimedAt, lastHolders }: Seat): readonly string[] {
+    return term === undefined && isSilent && this.#now - claimedAt < SILENT_TICKS
+      ? lastHolders
+      : [];
   }
 
   /**
@@ -435,11 +464,12 @@ export class AddressElection {
     return claims.map(({ node }) => node).filter((node) => node !== this.#self);
   }
 
-  /** Lists the nodes to watch: all claimants, and the standbys that precede this node. */
-  #partners(address: string): string[] {
+  /** Lists the nodes to watch: claimants, silent holders, and the standbys before this node. */
+  #partners(address: string, seat: Seat): string[] {
     const { standbys } = this.offers.lineup(address);
     const place = standbys.indexOf(this.#self);
-    return [...this.#rivals(address), ...(place < 0 ? standbys : standbys.slice(0, place))];
+    const ahead = place < 0 ? standbys : standbys.slice(0, place);
+    return [...this.#rivals(address), ...this.#silentHolders(seat), ...ahead];
   }
 
   #publish(): void {

@@ -86,7 +86,10 @@ export class NodeAddresses {
       echoed: (nonce) => election.echoed(nonce),
     });
     this.#connections = new MovedConnections({ ...deps, view: deps.peers.view, holds, nodeId });
-    deps.peers.watch(ADDRESSES_KEY, (node, offer) => this.#offerChanged(node, offer));
+    deps.peers.watch(ADDRESSES_KEY, (node, offer, isSilent) => {
+      if (isSilent) election.silenced(node);
+      this.#offerChanged(node, offer);
+    });
     deps.peers.onDirect = (message, from) => this.#receive(message, from);
   }
 

@@ -212,6 +212,43 @@ test('a node that returns from isolation waits for a slow holder to answer', asy
   t.strictSame(stateOf(sim), heldBy(SECOND, 2));
 });
 
+test('a false death in gossip does not move the address of a holder that answers', async (t) => {
+  const sim = started();
+  sim.declaredDead = FIRST;
+  sim.run(8);
+  sim.declaredDead = undefined;
+  sim.run(SETTLED);
+  t.strictSame(stateOf(sim), heldBy(FIRST, 1));
+  t.strictSame([...sim.reporters], []);
+});
+
+test('a node whose suspicion of the holder expires around the end of its cut takes nothing', async (t) => {
+  const workers = [...WORKERS, 'w5', 'w6'];
+  const [holder = '', ...others] = rankNodes(ADDRESS, workers);
+  for (const node of others) {
+    for (let ticks = SUSPICION_TICKS - 4; ticks <= SUSPICION_TICKS + 6; ticks++) {
+      const sim = started(['m1'], workers);
+      sim.cut([node]);
+      sim.run(ticks);
+      sim.cut([]);
+      sim.declaredDead = holder;
+      sim.run(8);
+      sim.declaredDead = undefined;
+      sim.run(SETTLED);
+      t.strictSame(stateOf(sim), heldBy(holder, 1), `${node} after ${ticks} ticks`);
+    }
+  }
+});
+
+test('the side with the managers overrules a silent holder without having watched it', async (t) => {
+  const workers = [...WORKERS, 'w5', 'w6'];
+  const ranked = rankNodes(ADDRESS, workers);
+  const sim = started(['m1'], workers);
+  sim.cut(ranked.slice(0, -1), { sharesLink: true });
+  sim.run(SETTLED);
+  t.strictSame(sim.holders(ADDRESS), ranked.slice(-1));
+});
+
 test('an isolated manager gives up', async (t) => {
   const managers = ['m1', 'm2', 'm3'];
   const [first = '', second = ''] = rankNodes(ADDRESS, managers);

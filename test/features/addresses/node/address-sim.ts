@@ -68,6 +68,8 @@ export class AddressSim {
   readonly reporters: Set<string> = new Set();
   /** Two nodes whose checks of each other are lost. Gossip still flows through the other nodes. */
   brokenPath: readonly string[] = [];
+  /** Node that gossip holds as dead, whether or not it is. */
+  declaredDead: string | undefined;
   /** Probability that a check or its answer is lost. */
   loss = 0;
   /** Addresses and nodes whose conntrack entries are outdated, as `ADDRESS NODE`. */
@@ -247,12 +249,14 @@ export class AddressSim {
     let hasChanged = false;
     for (const peer of this.nodes.filter((one) => one !== node)) {
       const known = node.known.get(peer.id);
-      const isHeard = peer.runs && peer.side === node.side;
-      if (!isHeard && this.#now - (known?.at ?? 0) < SUSPICION_TICKS) continue;
+      const isDeclared = peer.id === this.declaredDead;
+      const isHeard = peer.runs && peer.side === node.side && !isDeclared;
+      if (!isHeard && !isDeclared && this.#now - (known?.at ?? 0) < SUSPICION_TICKS) continue;
       const offer = isHeard ? peer.offer : undefined;
       node.known.set(peer.id, { offer, at: isHeard ? this.#now : 0 });
       if (offer === known?.offer) continue;
       node.election.offers.set(peer.id, offer);
+      if (!isHeard) node.election.silenced(peer.id);
       hasChanged = true;
     }
     if (!hasChanged) return;
