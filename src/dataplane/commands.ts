@@ -185,6 +185,8 @@ export type DataPlaneCommand =
    * has the addresses and ports of the clients' packets, as the host interface passes them on.
    */
   | { readonly kind: 'endHostFlows'; readonly flows: readonly FlowEnds[] }
+  /** Sets whether another node takes clients of the host interface over while this agent pauses. */
+  | { readonly kind: 'setStandby'; readonly exists: boolean }
   | MulticastCommand
   | SecureCommand;
 

@@ -133,6 +133,7 @@ export class PacketLoop {
   readonly #resting: RestingPorts;
   readonly #offload = new Offload();
   readonly #lag = new QueueLag(1.5 * IDLE_MS);
+  #hasStandby = false;
   /** Time at which the previous agent has last served packets. */
   readonly #servedBefore: number;
   /** Start of the buffer for TAP reads, and its next position. Earlier frames wait to be sent. */
@@ -414,6 +415,7 @@ export class PacketLoop {
   #setLag(lagTicks: number): void {
     this.#mesh.tracker.synRetryTicks = SYN_RETRY_TICKS + lagTicks;
     this.#switch.dropsSyns = lagTicks > LAG_TICKS_MAX;
+    this.#switch.dropsHostSyns = this.#hasStandby && this.#lag.followsPause;
   }
 
   #startServing(): void {
@@ -657,6 +659,7 @@ export class PacketLoop {
       if (isSecureCommand(command)) this.#secureControl.apply(command);
       else if (command.kind === 'setMissTap') this.#fastPath?.setTap(command.tap);
       else if (command.kind === 'inject' || command.kind === 'deliver') this.#inject(command);
+      else if (command.kind === 'setStandby') this.#hasStandby = command.exists;
       else if (command.kind === 'endHostFlows')
         this.#tracking.endHostFlows(command.flows, this.#clock.nowMs());
       else if (isMulticastCommand(command)) this.#multicast.apply(command, this.#clock.nowMs());

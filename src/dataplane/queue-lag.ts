@@ -20,10 +20,16 @@ export class QueueLag {
   /** Start of the current count of turns. */
   #start = 0;
   #turns = 0;
+  #hasPaused = false;
 
   /** @param pauseMs - Time between two turns of the packet loop that shows a pause. */
   constructor(pauseMs: number) {
     this.#pauseTicks = toTicks(pauseMs);
+  }
+
+  /** True while the thread reads the packets that have queued during a pause. */
+  get followsPause(): boolean {
+    return this.isChecking && this.#hasPaused;
   }
 
   /** Notes that the thread begins to read queues that nobody has read since `readUntil`. */
@@ -32,18 +38,20 @@ export class QueueLag {
     this.#readUntil = readUntil;
     this.#start = now;
     this.#turns = 0;
+    this.#hasPaused = false;
   }
 
   /** Notes a turn of the packet loop at the tick `now`, and returns the lag. Allocates nothing. */
   turn(now: number, hasPackets: boolean): number {
     const last = this.#lastTurn ?? now;
     this.#lastTurn = now;
+    const isPause = ticksBetween(last, now) > this.#pauseTicks;
     if (!this.isChecking) {
-      const isPause = ticksBetween(last, now) > this.#pauseTicks;
       const isDue = hasPackets && Math.abs(ticksBetween(this.#start, now)) >= CHECK_TICKS;
       if (isPause || isDue) this.begin(isPause ? last : now, now);
-    } else if (!hasPackets) this.isChecking = false;
+    } else if (!hasPackets && !isPause) this.isChecking = false;
     else if (++this.#turns === QUEUE_TURNS) this.begin(this.#start, now);
+    if (isPause) this.#hasPaused = true;
     return this.isChecking ? Math.max(0, ticksBetween(this.#readUntil, now)) : 0;
   }
 }

@@ -129,6 +129,8 @@ export class Switch {
   multicast: SwitchMulticast | undefined = undefined;
   /** True while the packet thread is too far behind its queues to complete a handshake. */
   dropsSyns = false;
+  /** True while the clients of the host's queued SYNs may have repeated them to another node. */
+  dropsHostSyns = false;
   readonly #deps: SwitchDeps;
   readonly #neighbors: Neighbors;
   readonly #synLimits: SynLimits;
@@ -203,7 +205,8 @@ export class Switch {
     }
     if (packet.family === 0) return decision.toNowhere(UNSUPPORTED_ETHERTYPE);
     if (opensConnection(packet.tcpFlags)) {
-      if (this.dropsSyns) return decision.toNowhere(STALE_SYN);
+      if (this.dropsSyns || (this.dropsHostSyns && port.scope === HOST_SCOPE))
+        return decision.toNowhere(STALE_SYN);
       if (!this.#admitsSyn(port, nowMs)) return decision.toNowhere(SYN_LIMITED);
     }
     if (port.scope === HOST_SCOPE) this.#fromHost(needsChecksum, nowMs);

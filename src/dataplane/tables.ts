@@ -29,7 +29,9 @@ export interface ProbeSender {
 /** Commands for the forwarding tables: all but those for sessions, multicast and the miss TAP. */
 export type TableCommand = Exclude<
   DataPlaneCommand,
-  SecureCommand | MulticastCommand | { kind: 'setMissTap' | 'inject' | 'deliver' | 'endHostFlows' }
+  | SecureCommand
+  | MulticastCommand
+  | { kind: 'setMissTap' | 'inject' | 'deliver' | 'endHostFlows' | 'setStandby' }
 >;
 
 type Command<Kind extends DataPlaneCommand['kind']> = Extract<

@@ -23,6 +23,19 @@ test('a pause counts until the queues are empty', async (t) => {
   t.same([turn(10_400, true), turn(11_200, true), turn(11_200, false)], [10_400, 11_200, 0]);
 });
 
+test('only the packets of a pause follow it', async (t) => {
+  const { lag, turn } = idleThread();
+  const follows = (atMs: number, hasPackets: boolean) => {
+    turn(atMs, hasPackets);
+    return lag.followsPause;
+  };
+  t.same([follows(2_000, false), follows(2_100, true), follows(2_200, false)], [true, true, false]);
+  t.same([follows(3_000, true), follows(4_000, true)], [false, false], 'a slow thread');
+  t.same([follows(6_000, false), follows(6_000, true)], [true, true], 'a pause during a check');
+  const flood = Array.from({ length: 600 }, () => follows(6_100, true));
+  t.equal(flood.at(-1), false, 'queues that never become empty');
+});
+
 test('the absence of an agent counts for its successor', async (t) => {
   const { lag, turn } = idleThread();
   lag.begin(toTicks(-15_000), 0);

@@ -213,6 +213,14 @@ inBothFamilies('a repeated SYN-ACK, which may get lost, does not hide the next S
   t.same([syn(), syn()], ['port bob', 'drop stale-syn']);
 });
 
+inBothFamilies('a holder that wakes drops only the SYNs from its host', (t, node) => {
+  node.world.vswitch.dropsHostSyns = true;
+  t.equal(node.send('host', OUTSIDE, `${VIPS.publishedBob}:80`, SYN), 'drop stale-syn');
+  t.equal(node.send('host', OUTSIDE, `${VIPS.publishedBob}:80`, ACK), 'port bob');
+  t.equal(node.send('alice', ALICE, BOB, SYN), 'port bob');
+  t.equal(node.send(BLUE, REMOTE_CLIENT, BOB, SYN), 'port bob');
+});
+
 inBothFamilies('a thread that is far behind its queues drops only SYNs', (t, node) => {
   node.connect(BOB, 'bob', BOB, ALICE);
   node.world.vswitch.dropsSyns = true;

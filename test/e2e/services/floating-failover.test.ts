@@ -18,6 +18,8 @@ import { takeCluster } from '../../support/lab/shared-cluster.ts';
 const IPERF_PORT = 5201;
 /** Length of an outage that outlasts a new holder's first rounds of probes. */
 const OUTAGE_MS = 5_000;
+/** Length of a freeze that a packet thread can tell from an idle wait. */
+const FREEZE_MS = 1_500;
 
 test('floating addresses', { skip: !canMakeLab() && 'needs root' }, async (t) => {
   const { lab, manager, agents, outside } = await takeCluster(t, { hosts: 3 });
@@ -163,8 +165,8 @@ test('floating addresses', { skip: !canMakeLab() && 'needs root' }, async (t) =>
     for (const { stdout } of await answers) t.match(stdout, /"task":"web\./);
   });
 
-  /** Kills the manager as the holder, and lets a SYN of each family queue there. */
-  const queueSyns = async (t: Test) => {
+  /** Halts the manager as the holder, and lets a SYN of each family queue there. */
+  const queueSyns = async (t: Test, halt: () => unknown = () => manager.kill()) => {
     const addresses = floatingAddresses(outside, 102);
     await label(manager, 'yes');
     await label(holder, 'no');
@@ -180,7 +182,7 @@ test('floating addresses', { skip: !canMakeLab() && 'needs root' }, async (t) =>
       addresses.map((one) => `neighbor replace ${one} lladdr ${mac} dev eth0`),
       outside,
     );
-    await manager.kill();
+    await halt();
     const urls = [`http://${addresses[0]}:443/`, `http://[${addresses[1]}]:443/`];
     const replies = Promise.all(urls.map((url) => lab.exec(outside, ['curl', '-sS', url])));
     await tracks(manager, 'SYN_SENT', [443], 2);
@@ -197,6 +199,17 @@ test('floating addresses', { skip: !canMakeLab() && 'needs root' }, async (t) =>
     await manager.start();
     for (const { stdout } of await replies) t.match(stdout, /"task":"web\./);
     await admitsHandshakes(manager);
+    t.match(await synAcks(), /packets 0 /, 'only the new holder answers');
+  });
+
+  await t.test('a holder that wakes answers none of the SYNs that have queued', async (t) => {
+    const { replies, synAcks, unpin } = await queueSyns(t, () =>
+      process.kill(manager.pid, 'SIGSTOP'),
+    );
+    unpin();
+    await sleep(FREEZE_MS);
+    process.kill(manager.pid, 'SIGCONT');
+    for (const { stdout } of await replies) t.match(stdout, /"task":"web\./);
     t.match(await synAcks(), /packets 0 /, 'only the new holder answers');
   });
 

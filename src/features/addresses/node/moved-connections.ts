@@ -18,6 +18,7 @@ import type { AssignmentCache } from '../../../node/files/assignment-cache.ts';
 import type { EndpointIndex } from '../../../node/gossip/endpoint-index.ts';
 import { portsAt } from '../../../node/host-network/floating-ports.ts';
 import type { NodeQueries } from '../../../node/queries/node-queries.ts';
+import type { FloatingAssignment } from '../../../protocol/floating-protocol.ts';
 import {
   CONNECTIONS_MAX,
   type Connection,
@@ -129,6 +130,7 @@ export class MovedConnections {
       if (!signal.aborted) log.warn({ error: String(error) }, 'cannot recover moved connections');
     };
     void this.#gate.admit(addresses);
+    this.reportStandby();
     // Conntrack entries from an earlier hold have outdated sequence numbers.
     const earlier = (await relaxTcpFlows(new Set(addresses.map(parseIp))).catch(failed)) ?? [];
     const unfinished = addresses.flatMap((address) => this.#latest.get(address)?.via ?? []);
@@ -173,6 +175,7 @@ export class MovedConnections {
     await this.#leaveHandshakes(addresses).catch(failed);
     await this.#gate.admit(addresses);
     await scope.pause(FORGET_MS);
+    this.reportStandby();
     await this.#untrack(addresses, async (moved) => {
       const kept = await this.#endFlows(moved.map(({ reply }) => reversed(reply)));
       return moved.filter(({ reply }) => !kept.has(nameOf(reversed(reply))));
@@ -184,10 +187,7 @@ export class MovedConnections {
    * the address. Call this method before packets are read.
    */
   async awaitHolders(): Promise<void> {
-    const { known, nodeId, scope } = this.#deps;
-    const movable = (known.current?.addresses ?? []).filter(
-      ({ nodeIds }) => nodeIds.includes(nodeId) && nodeIds.length > 1,
-    );
+    const movable = this.#movable();
     await this.#gate.block(movable);
     // Queued SYNs are past the gate. The host drops a SYN-ACK without a conntrack entry.
     const addresses = movable.map(({ address }) => address);
@@ -197,8 +197,27 @@ export class MovedConnections {
       );
       this.#queued = Map.groupBy(flows, ({ original }) => original.destination);
     } catch (error) {
-      scope.log.warn({ error: String(error) }, 'cannot forget queued SYNs');
+      this.#deps.scope.log.warn({ error: String(error) }, 'cannot forget queued SYNs');
     }
+  }
+
+  /** Lists the addresses that both this node and another may hold. */
+  #movable(): readonly FloatingAssignment[] {
+    const { known, nodeId } = this.#deps;
+    return (known.current?.addresses ?? []).filter(
+      ({ nodeIds }) => nodeIds.includes(nodeId) && nodeIds.length > 1,
+    );
+  }
+
+  /**
+   * Tells the packet threads whether a standby can take an address from this node. They must know
+   * that before a freeze, because they read their queues as soon as they wake.
+   */
+  reportStandby(): void {
+    const { apply, holds, scope } = this.#deps;
+    if (scope.signal.aborted) return;
+    const exists = this.#movable().some(({ address }) => holds(address));
+    scope.detach('floating addresses', apply([{ kind: 'setStandby', exists }]));
   }
 
   /** Takes the queued SYNs of `addresses`, and returns those that another holder serves. */

@@ -136,6 +136,7 @@ export class NodeAddresses {
     this.#assigned = { addresses, managerIds, nodes };
     this.#election.assign(addresses, managerIds);
     this.#perform(this.#election.decide());
+    if (this.#election.held.length > 0) this.#connections.reportStandby();
     if (addresses.length > 0) this.#ticking ??= this.#startTicks();
     else {
       this.#forgetSettled();
