@@ -397,6 +397,10 @@ test('1: a crash ends only the connections of its task', async (t) => {
   t.same(brokenBy(crash('web2'), idle(60)), [1], 'no reset until its client asks');
   t.same(brokenBy(crash('web2'), request('refused', 20)), [2]);
   t.same(brokenBy(crash('web2'), crash('web3'), request('refused', 20)), []);
+  const page = (at: number) =>
+    request('refused', at, at + 0.3, { ...BY_NAME, connectedMs: at * 1_000 });
+  t.same(brokenBy(crash('web2'), page(19.9)), [], 'a reset before the proxy has sent the request');
+  t.same(brokenBy(crash('web2'), page(20.1)), [2], 'the next task must get a refused SYN');
   t.same(brokenBy(crash('web2'), request('unanswered', 20, 60, directTo('web2'))), []);
   t.same(
     brokenBy(crash('web2'), request('refused', 30, 30, directTo('web2'))),

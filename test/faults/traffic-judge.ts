@@ -64,7 +64,16 @@ function isAllowed(timeline: Timeline, exchange: Exchange, path: Path): boolean 
     ? mayBreak(timeline, exchange, path) ||
         hasMetTwoHolders(timeline, exchange) ||
         hasLostHandshake(timeline, exchange, path)
-    : mayRefuse(timeline, exchange, path);
+    : mayRefuse(timeline, exchange, path) || hasMetCrash(exchange, path);
+}
+
+/** Checks whether a task may have crashed between the proxy's handshake and its request. */
+function hasMetCrash(exchange: Exchange, { servers }: Path): boolean {
+  const isByProxy = exchange.route.hostName !== undefined && exchange.connectedMs !== undefined;
+  return (
+    isByProxy &&
+    servers.some(({ lostMs, endedMs }) => lostMs === endedMs && isWithin(endedMs, waitOf(exchange)))
+  );
 }
 
 /** Checks whether outages have met each SYN of a new connection. */

@@ -52,6 +52,7 @@ export class LoneProxy {
   /** Lines of its standard error. */
   readonly errors: string[] = [];
   readonly socket: ProxySocket;
+  pid = Number.NaN;
   readonly #sockets = new KeptDescriptors();
   readonly #t: Pick<Test, 'teardown'>;
   readonly #certified = new Set<string>();
@@ -81,6 +82,7 @@ export class LoneProxy {
     };
     const command = ['unshare', '--mount', 'sh', '-ec', START, 'sh', ...HAPROXY_PROGRAMS[version]];
     const child = spawn('nsenter', [`--net=${netnsPath(netns)}`, ...command], { env });
+    proxy.pid = child.pid!;
     child.stdin.end(
       config.replaceAll(`:${PROXY_PORTS.http}`, ':80').replaceAll(`:${PROXY_PORTS.https}`, ':443'),
     );

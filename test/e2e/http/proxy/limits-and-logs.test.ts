@@ -6,6 +6,7 @@ import { FAILURE_RING } from '../../../../src/protocol/http-protocol.ts';
 import { CONFIG_SETTINGS } from '../../../../src/protocol/options/proxy-settings.ts';
 import { describeRequest, echoServer } from '../../../support/http/echo-server.ts';
 import { HAPROXY_VERSIONS, LoneProxy } from '../../../support/http/lone-proxy.ts';
+import { eventually } from '../../../support/lab/cluster.ts';
 import { canMakeLab } from '../../../support/lab/lab.ts';
 
 const skip = !canMakeLab() && 'needs root';
@@ -110,6 +111,21 @@ for (const version of HAPROXY_VERSIONS) {
       await proxy.logged('reason', 'The request is invalid or too large');
       t.notMatch(proxy.log.join(), /secret|"\/500|well-known/);
       t.match(proxy.log.join(), '"path":"/cut"', 'grep finds a path');
+    });
+
+    await t.test('a reset between the handshake and the request gives 503', async (t) => {
+      const chain = 'type filter hook input priority 0; tcp dport 3000 tcp flags syn drop';
+      await proxy.run('nft', `table inet slow { chain in { ${chain}; }; }`);
+      const reply = proxy.client().get('http://a.test/early');
+      await eventually('the proxy has sent its SYN', async () => {
+        return (await proxy.run('ss', '-Htn', 'state', 'syn-sent')).includes(':3000') || undefined;
+      });
+      process.kill(proxy.pid, 'SIGSTOP');
+      await proxy.run('nft', 'delete table inet slow');
+      const [socket] = await once(server, 'connection');
+      await once(socket.resetAndDestroy(), 'close');
+      process.kill(proxy.pid, 'SIGCONT');
+      t.has(await reply, { status: 503 });
     });
   });
 
