@@ -12,6 +12,7 @@ import { USED_FAST_PATH } from '../../../src/routing-mesh/connections/connection
 import { NO_CONNECTION } from '../../../src/routing-mesh/connections/connection-table.ts';
 import { FlowEvent, NO_CONNECT_TIME } from '../../../src/routing-mesh/connections/flow-event.ts';
 import { canMakeLab } from '../../support/lab/lab.ts';
+import { SEED } from '../../support/seed.ts';
 import { parsedAt } from '../frames.ts';
 import { refusing } from '../test-tracking.ts';
 import { BLUE, FAMILIES, namesOf, toIpv6, VIPS } from '../world.ts';
@@ -323,7 +324,7 @@ test('both paths', { skip: !canMakeLab() && 'needs root', timeout: 600_000 }, as
 
   await t.test('agree on generated sequences', { timeout: 600_000 }, async (t) => {
     let hits = 0;
-    for (const kind of KINDS) {
+    for (const [index, kind] of KINDS.entries()) {
       const others = KINDS.filter(
         (one) => one.family === kind.family && one.underlay === kind.underlay,
       );
@@ -332,7 +333,9 @@ test('both paths', { skip: !canMakeLab() && 'needs root', timeout: 600_000 }, as
         const { thread } = compare(wiring, [kind, other], sequence).node;
         hits += thread.counters.traffic()['fast-path-packets'];
       });
-      await t.resolves(fc.assert(property, { numRuns: RUNS }), kindText(kind));
+      // With the run's seed alone, all kinds would get the same few sequences.
+      const seed = (SEED * KINDS.length + index) | 0;
+      await t.resolves(fc.assert(property, { numRuns: RUNS, seed }), kindText(kind));
       if (!t.passing()) return;
     }
     t.ok(hits > 2 * RUNS * KINDS.length, `the programs have forwarded ${hits} segments`);
