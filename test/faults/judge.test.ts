@@ -386,6 +386,16 @@ test('1: a new connection goes to another task', async (t) => {
   t.same(brokenBy(crash, late(18), operation(UPDATE, 9, 50), stop('web2', 45)), [1], 'not yet');
 });
 
+test('1: a small backlog can lose a request whose SYN has waited for one of two tasks', async (t) => {
+  const away = (to: number) => fault('sigkill', 'host2', 10, to);
+  const late = (connected: number, at: number) =>
+    request('late', 11, at, { connectedMs: connected * 1_000 });
+  t.same(brokenBy(away(14), late(14, 21)), []);
+  t.same(brokenBy(away(14), late(14, 23)), [1], 'more than twice the wait');
+  t.same(brokenBy(away(12), late(14, 21)), [1], 'the SYN came in no burst');
+  t.same(brokenBy(away(17), late(17, 29)), [1], 'the SYN had to go to the other task');
+});
+
 test('1: a crash ends only the connections of its task', async (t) => {
   const crash = (task: string): Event => ({ kind: 'crashed', atMs: 20_000, task });
   t.same(brokenBy(crash('web2'), long('broken', 20)), []);

@@ -193,8 +193,22 @@ function hasHung(timeline: Timeline, exchange: Exchange, path: Path, silencedMs:
     const probeMs = waitedMs > 0 ? lossProbeMs(timeline, exchange, path) - waitedMs : 0;
     const resentMs = Math.max(backoff * waitedMs, probeMs);
     const allowedMs = isDead && waitedMs === 0 ? FLIGHT_MS : resentMs + patienceMs;
-    return free.toMs - free.fromMs - coveredMs(free, timeline.stalls) > allowedMs;
+    const overflow = backoff > 1 && waitedMs === 0 ? overflowAfterHandshake(exchange, path) : [];
+    const spentMs = uncovered(free, overflow).reduce(
+      (sumMs, part) => sumMs + part.toMs - part.fromMs - coveredMs(part, timeline.stalls),
+      0,
+    );
+    return spentMs > allowedMs;
   });
+}
+
+/** Returns the time until a client repeats its request, if its SYN has waited for a returning agent. */
+function overflowAfterHandshake({ askedMs, connectedMs }: Exchange, { outages }: Path): Span[] {
+  if (connectedMs === undefined) return [];
+  const hasWaited = (one: Outage) =>
+    lacksOnlyAgent(one) && isWithin(askedMs, one) && Math.abs(one.toMs - connectedMs) <= FLIGHT_MS;
+  const toMs = connectedMs + 2 * (connectedMs - askedMs);
+  return outages.some(hasWaited) ? [{ fromMs: connectedMs, toMs }] : [];
 }
 
 /** Returns the times in which a SYN stays with a failed host, whose task has sent a lost SYN-ACK. */
