@@ -19,6 +19,8 @@ export const SYNS = [
 export const HANDSHAKE_MS = 7_000;
 /** Time that the open connections of a stopping task get: half of the stop grace period. */
 export const DRAIN_MS = 5_000;
+/** Time that the requests in a stopping HTTP proxy get. */
+export const PROXY_DRAIN_MS = 15_000;
 /** Maximum time for which a stopping task first serves the clients of its own address. */
 export const PROXY_DELAY_MS = 40_000;
 /** The `--proxy-delay` of a plan's services. */

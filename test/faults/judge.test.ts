@@ -879,6 +879,18 @@ test('2: a request by name needs no particular task, and no planned change fails
   t.same(brokenBy(cut, request('misdirected', 16, 16, BY_NAME)), [1], 'another service answers');
 });
 
+test('1: a request that a fault has delayed ends 15 s after its proxy begins to stop', async (t) => {
+  const away = ['host2', 'host3'].map((node) => fault('sigkill', node, 10, 22));
+  const update = (from: number, to = 45) =>
+    operation({ ...UPDATE, service: 'weft-http' }, from, to);
+  const waiting = request('broken', 11, 40, { ...BY_NAME, connectedMs: 11_000 });
+  t.same(brokenBy(away, update(24), waiting), []);
+  t.same(brokenBy(away, update(26), waiting), [1], 'the proxy has stopped too early');
+  t.same(brokenBy(away, update(24, 30), waiting), [1], 'the update has ended before');
+  t.same(brokenBy(update(24), waiting), [2], 'nothing explains the wait');
+  t.same(brokenBy(update(24), request('broken', 39, 40, BY_NAME)), [2], 'a new request');
+});
+
 test("1: the proxy's node is on the path of a request by name", async (t) => {
   const cut = fault('power-cut', 'host1', 50, 70);
   const kept = (opened: number, more = {}) =>

@@ -1,7 +1,15 @@
 // Decides whether docs/reference/guarantees.md allows the failure or the delay of a connection,
 // request or datagram. Each exception here has its sentence there.
-import { ANSWER_MS, DRAIN_MS, HANDSHAKE_MS, REACTION_MS, SYNS } from './bounds.ts';
-import { isBoundToTask, isDirect, ONSET_MS, type Path, pathOf } from './exchange-path.ts';
+import { HTTP_PROXY_NAME } from '../../src/protocol/options/http-routes.ts';
+import { ANSWER_MS, DRAIN_MS, HANDSHAKE_MS, PROXY_DRAIN_MS, REACTION_MS, SYNS } from './bounds.ts';
+import {
+  isBoundToTask,
+  isDirect,
+  ONSET_MS,
+  type Path,
+  pathOf,
+  proxyNodesOf,
+} from './exchange-path.ts';
 import { type Exchange, eventsOf } from './history.ts';
 import {
   isPlanned,
@@ -63,7 +71,8 @@ function isAllowed(timeline: Timeline, exchange: Exchange, path: Path): boolean 
   return outcome === 'broken'
     ? mayBreak(timeline, exchange, path) ||
         hasMetTwoHolders(timeline, exchange) ||
-        hasLostHandshake(timeline, exchange, path)
+        hasLostHandshake(timeline, exchange, path) ||
+        hasOutlastedProxy(timeline, exchange)
     : mayRefuse(timeline, exchange, path) || hasMetCrash(exchange, path);
 }
 
@@ -288,6 +297,18 @@ function mayBreak(timeline: Timeline, exchange: Exchange, path: Path): boolean {
     ...path.closures,
   ];
   return path.servers.some(hasEnded) || spans.some((span) => overlap(span, doubtful));
+}
+
+/** Checks whether a request has waited for as long as a stopping proxy serves. */
+function hasOutlastedProxy(timeline: Timeline, exchange: Exchange): boolean {
+  const { route, askedMs, atMs } = exchange;
+  if (route.hostName === undefined) return false;
+  return proxyNodesOf(timeline, route, exchange)
+    .flatMap((node) => timeline.changesOf({ service: HTTP_PROXY_NAME, node }))
+    .some(
+      (stop) =>
+        Math.max(stop.fromMs, askedMs) + PROXY_DRAIN_MS <= atMs && atMs <= stop.toMs + FLIGHT_MS,
+    );
 }
 
 /** Checks whether two holders have forwarded copies of a SYN, so that one had to translate its port. */
