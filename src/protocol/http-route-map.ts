@@ -1,11 +1,12 @@
 // Format of the proxy's map, which the agent writes and HAProxy's configuration reads. HAProxy takes
 // the entry with the longest key that starts the text that it looks up. One transaction replaces all
-// entries, so a route never appears without its options.
+// entries, but another thread can do so between two lookups of one request. So the keys of a
+// service's options start with `@VERSION`, their digest, and a map also has those of the one before.
 //
 // A route's key is `HOST/PREFIX/`. Its value is
-// `KIND:ADDRESS:PORT:CONNECTIONS:SCHEME:ID[:+FLAGS:BACKEND][:canary]`. Every other key has a colon
-// before its first slash, which no host name has, except `=thumbprint`. `=token:TOKEN:` marks a
-// challenge of the leader.
+// `KIND:ADDRESS:PORT:CONNECTIONS:SCHEME:ID[:+FLAGS:BACKEND:@VERSION=ID][:canary]`. Every other key has
+// a colon before its first slash, which no host name has, except `=thumbprint`. `=token:TOKEN:` marks
+// a challenge of the leader.
 
 import type { RouteOptions } from './options/route-options.ts';
 
@@ -29,13 +30,13 @@ export const ROUTE_FLAGS = {
 } as const;
 
 /**
- * Subject of an entry `=ID:SUBJECT:REST`, where ID is that of a route.
+ * Subject of an entry `@VERSION=ID:SUBJECT:REST`, where ID is that of a route.
  * - `from`: REST is `LENGTH:DIGITS`, the start of an address in hex. The value 1 admits it.
  * - `auth`: REST is the SHA-256 of a valid `USER:PASSWORD` in hex.
  * - `redirect`, `prefix`: the value is the target, or the prefix to strip.
  * - `headers`: the value has the letter of each header of the route, after {@link REMOVAL} for one to remove.
  * - `header`: REST is such a letter, and the value is that of a header to set.
- * - `owner`: ID is a service's VIP, and REST is `HOST/PREFIX/` in hex, in the spelling of
+ * - `owner`: the key has no `=ID`, and REST is `HOST/PREFIX/` in hex, in the spelling of
  *   {@link PATH_FOLDINGS}. The value is the ID of the only route that may serve such a path.
  */
 export type MapSubject = 'from' | 'auth' | 'redirect' | 'prefix' | 'headers' | 'header' | 'owner';

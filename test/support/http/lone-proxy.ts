@@ -6,6 +6,7 @@ import { createInterface } from 'node:readline';
 import { text } from 'node:stream/consumers';
 import type { Test } from 'tap';
 import { EMPTY_FILE, proxyConfig } from '../../../src/features/http/manager/config/proxy-config.ts';
+import { withEarlierOptions } from '../../../src/features/http/node/option-entries.ts';
 import { ProxySocket } from '../../../src/features/http/node/proxy-socket.ts';
 import { RouteMap } from '../../../src/features/http/node/route-map.ts';
 import { createNetns, deleteNetns, netnsPath } from '../../../src/io/linux/netns.ts';
@@ -56,6 +57,7 @@ export class LoneProxy {
   readonly #sockets = new KeptDescriptors();
   readonly #t: Pick<Test, 'teardown'>;
   readonly #certified = new Set<string>();
+  #lines: readonly string[] = [];
 
   private constructor(t: Pick<Test, 'teardown'>) {
     this.#t = t;
@@ -137,7 +139,9 @@ export class LoneProxy {
       thumbprint: THUMBPRINT,
       tokens: ['leader'],
     };
-    await this.socket.setMap(map.lines(assignments, settings, ['10.79.0.0/24']));
+    const lines = map.lines(assignments, settings, ['10.79.0.0/24']);
+    await this.socket.setMap(withEarlierOptions(lines, this.#lines));
+    this.#lines = lines;
   }
 
   /** Lets a server be the tasks of all services, on a port. */

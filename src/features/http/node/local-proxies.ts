@@ -11,6 +11,7 @@ import type {
   ServiceAssignment,
   TaskAssignment,
 } from '../../../protocol/session-protocol.ts';
+import { withEarlierOptions } from './option-entries.ts';
 import { ProxyRefusal, ProxySocket } from './proxy-socket.ts';
 import { RouteMap } from './route-map.ts';
 
@@ -219,7 +220,8 @@ export class LocalProxies {
       if (keepsMap) return;
       const lines = this.#routeMap.lines(services, settings, ingress);
       const map = lines.join('\n');
-      if (map !== proxy.map) await socket.setMap(lines);
+      if (map !== proxy.map)
+        await socket.setMap(withEarlierOptions(lines, proxy.map?.split('\n') ?? []));
       proxy.map = map;
       proxy.protection = protectionOf(services);
       proxy.loaded.resolve();

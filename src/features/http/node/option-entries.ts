@@ -48,7 +48,7 @@ export function optionEntries(
   ingress: readonly string[],
 ): string[] {
   const { from = [], redirect, strip, prefix, headers } = route;
-  const id = routeId(route);
+  const id = `=${routeId(route)}`;
   const letterOf = (name: string): string => headerLetter(ROUTE_HEADERS.indexOf(name));
   const letters = Object.entries(headers ?? {}).map(
     ([name, value]) => (value === '' ? REMOVAL : '') + letterOf(name),
@@ -68,7 +68,7 @@ export function optionEntries(
  * Lists the owners of a service's protected paths: each protected route, and each open route that is
  * an exception within one.
  */
-export function ownerEntries(vip: string, routes: readonly HttpRoute[]): string[] {
+export function ownerEntries(routes: readonly HttpRoute[]): string[] {
   const folded = routes.map((route) => ({ ...route, id: routeId(route), prefix: fold(route) }));
   const guards = folded.filter(isProtected);
   const exceptions = folded.filter((one) =>
@@ -76,7 +76,17 @@ export function ownerEntries(vip: string, routes: readonly HttpRoute[]): string[
   );
   // The protected one of two routes with the same spelling wins.
   const owners = new Map([...exceptions, ...guards].map((one) => [routeName(one), one.id]));
-  return Array.from(owners, ([name, id]) => entry(vip, 'owner', keyOf(`${name}/`), id));
+  return Array.from(owners, ([name, id]) => entry('', 'owner', keyOf(`${name}/`), id));
+}
+
+/** Returns the start of the keys of a service's option and owner entries. */
+export function versionOf(vip: string, entries: readonly string[]): string {
+  return `@${sha256([vip, ...entries].join('\n')).slice(0, 16)}`;
+}
+
+/** Adds the entries of an earlier map that a request may still look up. */
+export function withEarlierOptions(lines: readonly string[], earlier: readonly string[]): string[] {
+  return [...new Set([...lines, ...earlier.filter((line) => line.startsWith('@'))])];
 }
 
 /** Lists the users of a secret. The manager has checked it, unless another one has taken its name. */
@@ -90,7 +100,7 @@ export function credentialsIn(secret: Uint8Array | undefined): string[] {
 }
 
 function entry(id: string, subject: MapSubject, rest: string, value: string): string {
-  return `=${id}:${subject}:${rest} ${value}`;
+  return `${id}:${subject}:${rest} ${value}`;
 }
 
 /** Returns a route's prefix as HAProxy folds a path, with one character per byte. */

@@ -16,6 +16,7 @@ import {
   routeFlags,
   routeId,
   serviceFlags,
+  versionOf,
 } from './option-entries.ts';
 
 /** Use of connections to a VIP: one per request, the same by group of clients, or reused ones. */
@@ -59,16 +60,20 @@ export class RouteMap {
     const routes = routesOf(http);
     const shared = serviceFlags(routes);
     const kind = shared === '' ? ROUTE_KINDS.open : ROUTE_KINDS.guarded;
-    const lines = routes.flatMap((route) => {
+    const options = [
+      ...routes.flatMap((route) => optionEntries(route, this.#secretOf(route), ingress)),
+      ...(shared.includes(ROUTE_FLAGS.spelling) ? ownerEntries(routes) : []),
+    ];
+    const version = versionOf(http.vip, options);
+    const heads = routes.map((route) => {
       const own = connections === 'reuse' && route.scheme ? 'single' : connections;
       const fields = [kind, http.vip, route.port, own, schemeOf(route, usesAcme), routeId(route)];
       const [flags, backend] = [shared + routeFlags(route), backendSuffix(route)];
-      if (flags + backend !== '') fields.push(`+${flags}`, backend);
+      if (flags + backend !== '') fields.push(`+${flags}`, backend, `${version}=${routeId(route)}`);
       if (service.balancing?.canary !== undefined) fields.push('canary');
-      const options = optionEntries(route, this.#secretOf(route), ingress);
-      return [`${routeName(route)}/ ${fields.join(':')}`, ...options];
+      return `${routeName(route)}/ ${fields.join(':')}`;
     });
-    if (shared.includes(ROUTE_FLAGS.spelling)) lines.push(...ownerEntries(http.vip, routes));
+    const lines = [...heads, ...options.map((entry) => version + entry)];
     this.#known.set(service, { state, lines });
     return lines;
   }

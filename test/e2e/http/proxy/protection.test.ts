@@ -231,6 +231,37 @@ for (const version of HAPROXY_VERSIONS) {
   });
 }
 
+for (const version of HAPROXY_VERSIONS) {
+  test(`a request meets one protection while the map of HAProxy ${version} changes`, {
+    skip: !canMakeLab() && 'needs root',
+  }, async (t) => {
+    const proxy = await LoneProxy.start(t, version);
+    // A redirect needs no task, so the proxy spends its time between the lookups.
+    const change = (protection: string) =>
+      proxy.route([`a.test:3000 a.test/admin:3000,${protection},redirect=http://b.test`], {
+        secrets: { staff: 'ann:secret' },
+      });
+    await change('auth=staff');
+    const head = `GET /admin HTTP/1.1\r\nHost: a.test\r\nAuthorization: ${basic('ann:secret').authorization}\r\n`;
+    const requests = `${`${head}\r\n`.repeat(500)}${head}Connection: close\r\n\r\n`;
+    const answers = new Set<string>();
+    let isChanging = true;
+    const visit = async () => {
+      while (isChanging) {
+        const text = await proxy.exchange(requests, OFFICE);
+        for (const line of text.match(/^(HTTP\/1.1 \d+|location: \S*)/gm) ?? []) answers.add(line);
+      }
+    };
+    const visits = Array.from({ length: 4 }, visit);
+    for (let round = 0; round < 100; round += 1) {
+      for (const protection of [`from=${OFFICE}`, 'auth=staff']) await change(protection);
+    }
+    isChanging = false;
+    await Promise.all(visits);
+    t.same([...answers], ['HTTP/1.1 308', 'location: http://b.test/admin']);
+  });
+}
+
 test('an older configuration serves no route of a protected service', {
   skip: !canMakeLab() && 'needs root',
 }, async (t) => {

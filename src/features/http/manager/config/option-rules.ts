@@ -16,7 +16,7 @@ export function spellingRules(): string {
   const owners = HOST_KEYS.map((host) => {
     const condition = `${has('spelling')} !${isSet('owner')}`;
     return `http-request set-var(txn.name) ${host},concat(,txn.folded),hex if ${condition}
-  http-request set-var(txn.owner) str(=),concat(,txn.vip,:owner:),concat(,txn.name),${LOOKUP} if ${condition}`;
+  http-request set-var(txn.owner) var(txn.options),field(1,=),concat(:owner:,txn.name),${LOOKUP} if ${condition}`;
   });
   return `http-request set-var(txn.decoded) path,url_dec if ${has('spelling')}
   acl is-odd url -m reg -i '^([^/h]|h[^t]|ht[^t]|htt[^p]|http[^s:]|https[^:])'
@@ -26,7 +26,6 @@ export function spellingRules(): string {
   acl is-odd var(txn.decoded) -m reg -i '%([0-9a-f]{2}|u[0-9a-f]{4})|/ *[.][. ]*([;?#/]|$)'
   ${refuse(400, 'The path is ambiguous', `${has('spelling')} is-odd || ${has('spelling')} !${isSet('decoded')}`)}
   http-request set-var(txn.folded) 'var(txn.decoded),lower,concat(/),${foldings.join()}' if ${has('spelling')}
-  http-request set-var(txn.vip) var(txn.route),field(2,:) if ${has('spelling')}
   ${lines(owners)}
   ${refuse(403, 'The path is another spelling of a protected one', `${isSet('owner')} !{ var(txn.route),field(6,:),strcmp(txn.owner) eq 0 }`)}`;
 }

@@ -161,7 +161,7 @@ function routeRules(): string {
   http-request track-sc0 str(${NO_ROUTE_ID}) table ${ROUTE_TABLE} unless is-routed
   ${refuse(404, 'No service has this host name and path', '!is-routed')}
   http-request track-sc0 var(txn.route),field(6,:) table ${ROUTE_TABLE}
-  http-request set-var(txn.options) var(txn.route),field(6,:),regsub(^,=),concat(:) if ${isSet('flags')}
+  http-request set-var(txn.options) var(txn.route),field(9,:),concat(:) if ${isSet('flags')}
   http-request set-var(txn.backend) var(txn.route),field(8,:) if ${isSet('flags')}
   http-request set-var(txn.headers) ${optionOf('headers')} if ${has('headers')}`;
 }
