@@ -37,7 +37,8 @@ export const ROUTE_FLAGS = {
  * - `headers`: the value has the letter of each header of the route, after {@link REMOVAL} for one to remove.
  * - `header`: REST is such a letter, and the value is that of a header to set.
  * - `owner`: the key has no `=ID`, and REST is `HOST/PREFIX/` in hex, in the spelling of
- *   {@link PATH_FOLDINGS}. The value is the ID of the only route that may serve such a path.
+ *   {@link PATH_FOLDINGS}. The value is the ID of the only route that may serve such a path, or
+ *   {@link NO_OWNER}. The default route's key always exists, so a lookup without a result fails closed.
  */
 export type MapSubject = 'from' | 'auth' | 'redirect' | 'prefix' | 'headers' | 'header' | 'owner';
 
@@ -52,6 +53,7 @@ export const PATH_FOLDINGS = [
 ] as const;
 
 export const REMOVAL = '!';
+export const NO_OWNER = 'none';
 
 /** Returns the letter of the header at an index of `ROUTE_HEADERS`. */
 export function headerLetter(index: number): string {

@@ -54,10 +54,11 @@ export class LoneProxy {
   readonly errors: string[] = [];
   readonly socket: ProxySocket;
   pid = Number.NaN;
+  /** Entries of the latest routes. */
+  entries: readonly string[] = [];
   readonly #sockets = new KeptDescriptors();
   readonly #t: Pick<Test, 'teardown'>;
   readonly #certified = new Set<string>();
-  #lines: readonly string[] = [];
 
   private constructor(t: Pick<Test, 'teardown'>) {
     this.#t = t;
@@ -140,8 +141,8 @@ export class LoneProxy {
       tokens: ['leader'],
     };
     const lines = map.lines(assignments, settings, ['10.79.0.0/24']);
-    await this.socket.setMap(withEarlierOptions(lines, this.#lines));
-    this.#lines = lines;
+    await this.socket.setMap(withEarlierOptions(lines, this.entries));
+    this.entries = lines;
   }
 
   /** Lets a server be the tasks of all services, on a port. */

@@ -5,11 +5,13 @@ import { ipBits, ipCidrContains, parseCidrOrIp, widthOf } from '../../../core/ne
 import {
   headerLetter,
   type MapSubject,
+  NO_OWNER,
   PATH_FOLDINGS,
   REMOVAL,
   ROUTE_FLAGS,
 } from '../../../protocol/http-route-map.ts';
 import {
+  ANY_HOST,
   coversHost,
   coversPath,
   type HttpRoute,
@@ -76,6 +78,7 @@ export function ownerEntries(routes: readonly HttpRoute[]): string[] {
   );
   // The protected one of two routes with the same spelling wins.
   const owners = new Map([...exceptions, ...guards].map((one) => [routeName(one), one.id]));
+  if (!owners.has(ANY_HOST)) owners.set(ANY_HOST, NO_OWNER);
   return Array.from(owners, ([name, id]) => entry('', 'owner', keyOf(`${name}/`), id));
 }
 

@@ -260,6 +260,23 @@ for (const version of HAPROXY_VERSIONS) {
     await Promise.all(visits);
     t.same([...answers], ['HTTP/1.1 308', 'location: http://b.test/admin']);
   });
+
+  test(`HAProxy ${version} denies a request whose options have left the map`, {
+    skip: !canMakeLab() && 'needs root',
+  }, async (t) => {
+    const proxy = await LoneProxy.start(t, version);
+    await proxy.serve(echoServer(), 3000);
+    await proxy.route(['a.test:3000 a.test/admin:3000,from=::1 *:3000']);
+    const statuses = () =>
+      Promise.all(
+        ['a.test/x', 'b.test/x', 'a.test/admin', 'a.test/%61dmin'].map(
+          async (url) => (await proxy.client().get(`http://${url}`)).status,
+        ),
+      );
+    t.same(await statuses(), [200, 200, 403, 403]);
+    await proxy.socket.setMap(proxy.entries.filter((entry) => !entry.startsWith('@')));
+    t.same(await statuses(), [403, 403, 403, 403]);
+  });
 }
 
 test('an older configuration serves no route of a protected service', {

@@ -1,6 +1,11 @@
 // Rules for the options of routes. A route's flags say which apply, and the map has their values.
 
-import { headerLetter, PATH_FOLDINGS, REMOVAL } from '../../../../protocol/http-route-map.ts';
+import {
+  headerLetter,
+  NO_OWNER,
+  PATH_FOLDINGS,
+  REMOVAL,
+} from '../../../../protocol/http-route-map.ts';
 import { ROUTE_HEADERS } from '../../../../protocol/options/route-options.ts';
 import { has, isSet, LOOKUP, lines, optionOf, refuse } from './config-text.ts';
 
@@ -27,7 +32,7 @@ export function spellingRules(): string {
   ${refuse(400, 'The path is ambiguous', `${has('spelling')} is-odd || ${has('spelling')} !${isSet('decoded')}`)}
   http-request set-var(txn.folded) 'var(txn.decoded),lower,concat(/),${foldings.join()}' if ${has('spelling')}
   ${lines(owners)}
-  ${refuse(403, 'The path is another spelling of a protected one', `${isSet('owner')} !{ var(txn.route),field(6,:),strcmp(txn.owner) eq 0 }`)}`;
+  ${refuse(403, 'The path is another spelling of a protected one', `${has('spelling')} !{ var(txn.owner) -m str ${NO_OWNER} } !{ var(txn.route),field(6,:),strcmp(txn.owner) eq 0 }`)}`;
 }
 
 /** Returns the rules for the host name of a service with a protected route, and for `from`. */
