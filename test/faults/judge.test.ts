@@ -387,12 +387,13 @@ test('1: a new connection goes to another task', async (t) => {
 });
 
 test('1: a small backlog can lose a request whose SYN has waited for one of two tasks', async (t) => {
-  const away = (to: number) => fault('sigkill', 'host2', 10, to);
+  const away = (to: number) => [fault('sigkill', 'host2', 10, to), stall(to - 0.2, to)];
   const late = (connected: number, at: number) =>
     request('late', 11, at, { connectedMs: connected * 1_000 });
   t.same(brokenBy(away(14), late(14, 21)), []);
   t.same(brokenBy(away(14), late(14, 23)), [1], 'more than twice the wait');
-  t.same(brokenBy(away(12), late(14, 21)), [1], 'the SYN came in no burst');
+  t.same(brokenBy(away(14)[0]!, late(14, 21)), [1], 'the host is not overloaded');
+  t.same(brokenBy(away(12), stall(13.8, 14), late(14, 21)), [1], 'the SYN came in no burst');
   t.same(brokenBy(away(17), late(17, 29)), [1], 'the SYN had to go to the other task');
 });
 
@@ -407,10 +408,11 @@ test('1: a crash ends only the connections of its task', async (t) => {
   t.same(brokenBy(crash('web2'), idle(60)), [1], 'no reset until its client asks');
   t.same(brokenBy(crash('web2'), request('refused', 20)), [2]);
   t.same(brokenBy(crash('web2'), crash('web3'), request('refused', 20)), []);
-  const page = (at: number) =>
-    request('refused', at, at + 0.3, { ...BY_NAME, connectedMs: at * 1_000 });
+  const page = (at: number, until = at + 0.3) =>
+    request('refused', at, until, { ...BY_NAME, connectedMs: at * 1_000 });
   t.same(brokenBy(crash('web2'), page(19.9)), [], 'a reset before the proxy has sent the request');
   t.same(brokenBy(crash('web2'), page(20.1)), [2], 'the next task must get a refused SYN');
+  t.same(brokenBy(crash('web2'), page(18.5, 20.1)), [2], 'the request has long been sent');
   t.same(brokenBy(crash('web2'), request('unanswered', 20, 60, directTo('web2'))), []);
   t.same(
     brokenBy(crash('web2'), request('refused', 30, 30, directTo('web2'))),

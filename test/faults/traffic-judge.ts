@@ -77,11 +77,12 @@ function isAllowed(timeline: Timeline, exchange: Exchange, path: Path): boolean 
 }
 
 /** Checks whether a task may have crashed between the proxy's handshake and its request. */
-function hasMetCrash(exchange: Exchange, { servers }: Path): boolean {
-  const isByProxy = exchange.route.hostName !== undefined && exchange.connectedMs !== undefined;
+function hasMetCrash({ route, askedMs, atMs }: Exchange, { servers, sentMs }: Path): boolean {
+  if (route.hostName === undefined || sentMs === NEVER) return false;
+  const handshake = { fromMs: askedMs, toMs: Math.min(atMs, sentMs + FLIGHT_MS) };
   return (
-    isByProxy &&
-    servers.some(({ lostMs, endedMs }) => lostMs === endedMs && isWithin(endedMs, waitOf(exchange)))
+    atMs <= sentMs + ANSWER_MS &&
+    servers.some(({ lostMs, endedMs }) => lostMs === endedMs && isWithin(endedMs, handshake))
   );
 }
 
@@ -202,7 +203,7 @@ function hasHung(timeline: Timeline, exchange: Exchange, path: Path, silencedMs:
     const probeMs = waitedMs > 0 ? lossProbeMs(timeline, exchange, path) - waitedMs : 0;
     const resentMs = Math.max(backoff * waitedMs, probeMs);
     const allowedMs = isDead && waitedMs === 0 ? FLIGHT_MS : resentMs + patienceMs;
-    const overflow = backoff > 1 && waitedMs === 0 ? overflowAfterHandshake(exchange, path) : [];
+    const overflow = backoff > 1 && waitedMs === 0 ? overflowOf(timeline, exchange, path) : [];
     const spentMs = uncovered(free, overflow).reduce(
       (sumMs, part) => sumMs + part.toMs - part.fromMs - coveredMs(part, timeline.stalls),
       0,
@@ -211,11 +212,17 @@ function hasHung(timeline: Timeline, exchange: Exchange, path: Path, silencedMs:
   });
 }
 
-/** Returns the time until a client repeats its request, if its SYN has waited for a returning agent. */
-function overflowAfterHandshake({ askedMs, connectedMs }: Exchange, { outages }: Path): Span[] {
+/**
+ * Returns the time until a client repeats its request, if its SYN has waited for an agent that has
+ * returned while the machine stalled.
+ */
+function overflowOf({ stalls }: Timeline, exchange: Exchange, { outages }: Path): Span[] {
+  const { askedMs, connectedMs } = exchange;
   if (connectedMs === undefined) return [];
+  const burst = { fromMs: connectedMs - FLIGHT_MS, toMs: connectedMs + FLIGHT_MS };
+  if (coveredMs(burst, stalls) === 0) return [];
   const hasWaited = (one: Outage) =>
-    lacksOnlyAgent(one) && isWithin(askedMs, one) && Math.abs(one.toMs - connectedMs) <= FLIGHT_MS;
+    lacksOnlyAgent(one) && isWithin(askedMs, one) && isWithin(one.toMs, burst);
   const toMs = connectedMs + 2 * (connectedMs - askedMs);
   return outages.some(hasWaited) ? [{ fromMs: connectedMs, toMs }] : [];
 }
