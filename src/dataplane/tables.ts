@@ -26,7 +26,7 @@ export interface ProbeSender {
   readonly send: (command: Command<'probe'>) => void;
 }
 
-/** Commands for the forwarding tables: all but those for sessions, multicast and the miss TAP. */
+/** Commands for the forwarding tables: all that the packet loop does not carry out elsewhere. */
 export type TableCommand = Exclude<
   DataPlaneCommand,
   | SecureCommand
