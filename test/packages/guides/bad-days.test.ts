@@ -14,9 +14,12 @@ import { buildReleasePackage } from './release-package.ts';
 const FIRST_HOSTS = ['host1', 'host2', 'host3', 'host4'];
 /** Size of the disk of a host that is to run out of space. */
 const DISK_SIZE = '2G';
-/** Starts a runaway writer, which also takes the blocks that other programs give back. */
+/**
+ * Starts a runaway writer, which also takes the blocks that other programs give back. It writes single
+ * blocks, because a larger write can fail and leave room for the agent's probe.
+ */
 const FILL_DISK = `fallocate --length $(df --output=avail -B1 / | tail -n 1) /filler
-  systemd-run --unit writer sh -c 'while sleep 0.1; do cat /dev/zero >>/filler 2>&-; done'`;
+  systemd-run --unit writer sh -c 'while sleep 0.1; do dd if=/dev/zero bs=4k >>/filler 2>&-; done'`;
 const FULL_DISK_FINDING = 'the file system of /var/lib/weft is full';
 const DB_RUNS = "weft service ls | grep 'db .* 1/1'";
 const NODE_ID = "weft status | awk '/ ID:/ { print $2; exit }'";
