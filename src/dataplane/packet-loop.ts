@@ -64,8 +64,11 @@ const FRAME_ALIGNMENT = 64;
 const IDLE_MS = 1_000;
 /** Timeout of `epoll_wait` after new connections, whose next segments only the programs see. */
 const NEWS_MS = 50;
-/** Maximum epoll events per second of an idle loop. Probes and commands cause a few. */
-const IDLE_EVENTS_MAX = 20;
+/**
+ * Maximum epoll events per second at which the thread collects the garbage of its commands. The
+ * pause then delays only a few packets. A busier thread leaves that to V8, which takes an hour or more.
+ */
+const IDLE_EVENTS_MAX = 200;
 /**
  * Time at real-time priority that a completed handshake and a segment of an open connection earn:
  * more than a small one costs. A flood earns nothing, because its sender waits for no replies.
