@@ -50,7 +50,7 @@ export interface PacketIo {
   /** Returns the low 32 bits of CLOCK_MONOTONIC in microseconds, as the BPF programs read it. */
   readonly nowUs: () => number;
   readonly priority: Pick<Governor, 'pace'>;
-  /** Called in each second that has almost no packets. */
+  /** Called in each second that has few packets. */
   idle(): void;
   close(): void;
 }
