@@ -933,6 +933,36 @@ test('1: a reboot can displace a kept connection that waits for its response', a
   t.same(brokenBy(events, fault('power-cut', 'host3', 10, 30)), [2], 'it had no reason to wait');
 });
 
+test('1: of two nodes that search for one source port, one can displace the other', async (t) => {
+  const idle = { style: 'idle', answer: { task: 'web2', atMs: 1_000 } };
+  const waiting = long('unanswered', 60, 170, { ...idle, ...enteringAt('host4') });
+  const twin = long('answered', 1, 1, { ...idle, ...enteringAt('host3') });
+  const [own, other] = [fault('power-cut', 'host4', 10, 20), fault('power-cut', 'host3', 30, 40)];
+  t.same(brokenBy(waiting, twin, own, other), []);
+  t.same(brokenBy(waiting, own, other), [1], 'its source port is unique');
+  t.same(brokenBy(waiting, twin, own), [1], 'no other node searches');
+  t.same(brokenBy(waiting, twin, other), [1], 'its own node knows the connection');
+});
+
+test('1: a removed host breaks connections only while it answers for their address', async (t) => {
+  const holder: Event = {
+    kind: 'holder',
+    atMs: 0,
+    node: 'host4',
+    address: FLOATING.host,
+    isHeld: true,
+  };
+  const moves = [
+    holder,
+    { ...holder, node: 'host1', atMs: 10_300 },
+    { ...holder, isHeld: false, atMs: 12_000 },
+  ];
+  const broken = (at: number) => long('broken', at, at, { client: 'outside', route: FLOATING });
+  t.same(brokenBy(moves, fault('removal', 'host4', 10, 30), broken(11)), []);
+  t.same(brokenBy(moves, fault('removal', 'host4', 10, 30), broken(13)), [1], 'it has let go');
+  t.same(brokenBy(moves, fault('sigstop', 'host4', 10, 12), broken(11)), [1], 'it is a member');
+});
+
 test('a run with routes must have requests by name', async (t) => {
   const services = [{ ...SERVICE, network: undefined, hostName: 'web.test' }];
   const history = historyOf([long('answered', 1, 1, BY_NAME)], { ...PLAN, services });

@@ -3,6 +3,7 @@
 import { HTTP_PROXY_NAME } from '../../src/protocol/options/http-routes.ts';
 import { ANSWER_MS, DRAIN_MS, HANDSHAKE_MS, PROXY_DRAIN_MS, REACTION_MS, SYNS } from './bounds.ts';
 import {
+  holdersOf,
   isBoundToTask,
   isDirect,
   ONSET_MS,
@@ -72,7 +73,8 @@ function isAllowed(timeline: Timeline, exchange: Exchange, path: Path): boolean 
     ? mayBreak(timeline, exchange, path) ||
         hasMetTwoHolders(timeline, exchange) ||
         hasLostHandshake(timeline, exchange, path) ||
-        hasOutlastedProxy(timeline, exchange)
+        hasOutlastedProxy(timeline, exchange) ||
+        hasMetRemovedHolder(timeline, exchange, path)
     : mayRefuse(timeline, exchange, path) || hasMetCrash(exchange, path);
 }
 
@@ -156,12 +158,22 @@ function repeatedMs({ outages }: Path, sentMs: number): number {
 
 /**
  * Returns the time by which a rebooted node may have displaced a connection with the source port of a
- * dead one. The client sends nothing more if a proxy has acknowledged its request.
+ * dead one. The client sends nothing more once its request is acknowledged: by a proxy, or by a task
+ * that the connection's own search has just found.
  */
 function displacedMs(timeline: Timeline, exchange: Exchange): number {
   const { route, answer, openedMs, askedMs } = exchange;
-  if (route.entrance !== 'published' || route.hostName === undefined || !answer) return NEVER;
+  if (route.entrance !== 'published' || !answer) return NEVER;
   const others = timeline.entriesOfPort(exchange).filter((node) => node !== route.node);
+  const mustSearch = (node: string | undefined) =>
+    timeline.outages.some(
+      (one) =>
+        one.node === node &&
+        resetsNode(one.cause) &&
+        isWithin(one.fromMs, { fromMs: answer.atMs, toMs: askedMs }),
+    );
+  if (mustSearch(route.node) && others.some(mustSearch)) return askedMs;
+  if (route.hostName === undefined) return NEVER;
   const reboot = timeline.outages.find(
     ({ cause, node, fromMs, toMs }) =>
       resetsNode(cause) && others.includes(node) && openedMs < fromMs && askedMs < toMs,
@@ -316,6 +328,15 @@ function hasOutlastedProxy(timeline: Timeline, exchange: Exchange): boolean {
       (stop) =>
         Math.max(stop.fromMs, askedMs) + PROXY_DRAIN_MS <= atMs && atMs <= stop.toMs + FLIGHT_MS,
     );
+}
+
+/** Checks whether a removed host, which reaches no other node, has answered for the floating address. */
+function hasMetRemovedHolder(timeline: Timeline, exchange: Exchange, path: Path): boolean {
+  const wait = waitOf(exchange);
+  const holders = holdersOf(timeline, exchange.route.host, wait);
+  return path.entryOutages.some(
+    (one) => one.cause === 'removal' && holders.includes(one.node) && overlap(one, wait),
+  );
 }
 
 /** Checks whether two holders have forwarded copies of a SYN, so that one had to translate its port. */
