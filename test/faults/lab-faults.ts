@@ -51,7 +51,8 @@ export const LAB_FAULTS: Readonly<Partial<Record<Fault['kind'], Injection>>> = {
   vpn: async ({ lab }, { host }, durationMs) => {
     const link = ['link add wg0 up type veth peer name wg1', 'link set wg1 up'];
     const rules = (verb: string) => VPN_RULES.map((rule) => `rule ${verb} ${rule}`);
-    lab.ip([...link, 'route add default dev wg0 table 51820', ...rules('add')], host);
+    // With the route in place, the first rule alone would take the underlay too.
+    lab.ip([...link, ...rules('add'), 'route add default dev wg0 table 51820'], host);
     await delay(durationMs);
     lab.ip([...rules('del'), 'link del wg0'], host);
   },
