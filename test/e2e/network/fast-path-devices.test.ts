@@ -150,7 +150,10 @@ async function checkStart(t: Test, scene: Scene): Promise<void> {
   t.match(await two.hasPort(4790), { isActive: true });
   t.equal(await two.parts(), COMPLETE);
   t.match(await two.sh('ip -d link show weft-vxlan'), /NOARP.*external.*dstport 4790/s);
-  t.match(await two.sh('ip -d link show weft-miss'), /NOARP.*noqueue.*qlen 16384.*persist off/s);
+  const miss = await two.sh('ip -d link show weft-miss');
+  t.match(miss, /NOARP.*noqueue.*persist off/s);
+  const [, frames, queues = 1] = /qlen (\d+)(?:.* numqueues (\d+))?/s.exec(miss) ?? [];
+  t.equal(Number(frames) * Number(queues), 16_384, 'the packet threads share the frames');
   t.equal(
     await two.sh('ip -o addr show dev weft-vxlan; ip -o addr show dev weft-miss'),
     '',
