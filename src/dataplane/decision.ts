@@ -36,6 +36,8 @@ export class Decision {
   answerBytes = 0;
   /** True if the frame is subject to connection tracking, and no rule has stopped the frame. */
   isTracked = false;
+  /** True if another thread has taken the ports of the frame's new flow, so the switch must decide again. */
+  isOvertaken = false;
   /** Reason for which the frame's flow is refused. The action is then `drop`, or a reset. */
   refusal: FlowRefusal = 'none';
   /** Number of the rule that refused the frame. */
@@ -50,6 +52,7 @@ export class Decision {
   /** Forgets what is known about the previous frame's flow. */
   begin(): void {
     this.isTracked = false;
+    this.isOvertaken = false;
     this.refusal = 'none';
     this.rule = NO_RULE;
     this.allowRule = NO_RULE;

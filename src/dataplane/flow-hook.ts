@@ -227,7 +227,11 @@ export class FlowHook implements SwitchHook {
     else if (!judgment.isAllowed) {
       tracker.refuse(flow, 'rule');
       refuser.refuse(this.#sender, judgment.rule);
-    } else if (needsRecord) tracker.open(flow);
+    } else if (needsRecord) {
+      const isFromTask = this.#sender !== undefined && this.#sender.scope !== HOST_SCOPE;
+      const isDirect = isFromTask && kind === 'pass' && mayOpenFlow(this.#packet);
+      this.#switch.decision.isOvertaken = !tracker.open(flow, isDirect);
+    }
   }
 
   /** Fills `#flow` from the current packet, which has `key`. */

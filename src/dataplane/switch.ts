@@ -212,6 +212,12 @@ export class Switch {
     if (port.scope === HOST_SCOPE) this.#fromHost(needsChecksum, nowMs);
     else this.#fromTask(port, needsChecksum, nowMs);
     if (decision.isTracked) this.#track(port, nowMs);
+    if (decision.isOvertaken) {
+      // The routing mesh now finds the other flow, and gives this one another source port.
+      decision.begin();
+      this.#fromTask(port, needsChecksum, nowMs);
+      if (decision.isTracked) this.#track(port, nowMs);
+    }
     if (decision.action === 'back' && decision.answer === 'echo') writeEchoReply(view, packet);
     return decision;
   }

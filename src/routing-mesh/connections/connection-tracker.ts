@@ -13,6 +13,7 @@ import {
   CLOSED,
   ESTABLISHED,
   FORBIDDEN,
+  HAS_NAT,
   IS_DOUBTED,
   IS_ORIGIN,
   IS_PICKED_UP,
@@ -160,12 +161,21 @@ export class ConnectionTracker {
     this.judgment.trialRule = this.table.records.get(this.slot, TRIAL_RULE);
   }
 
-  /** Records a flow that {@link judgment} allows. */
-  open(flow: NewFlow): void {
+  /**
+   * Records a flow that {@link judgment} allows.
+   *
+   * @param isDirect - True if a local task opens the flow, without NAT.
+   * @returns false if another thread has just given such a flow's ports to a flow with NAT
+   */
+  open(flow: NewFlow, isDirect = false): boolean {
     const { table, writer } = this;
     table.lock();
     const known = writer.find(flow.key, false);
     const status = writer.status(known);
+    if (isDirect && (status & HAS_NAT) !== 0 && table.side === CLIENT_SIDE) {
+      table.unlock();
+      return false;
+    }
     if (known === NO_CONNECTION) this.#add(flow);
     else if (table.records.get(known, JUDGED) === NEVER_JUDGED) this.#admit(known, flow);
     // Another thread may have added the flow since this thread's lookup.
@@ -182,6 +192,7 @@ export class ConnectionTracker {
       this.#add(flow);
     }
     table.unlock();
+    return true;
   }
 
   /** Reports a refused flow, unless the flow was reported recently. */
