@@ -210,6 +210,8 @@ test('floating addresses', { skip: !canMakeLab() && 'needs root' }, async (t) =>
     await sleep(FREEZE_MS);
     process.kill(manager.pid, 'SIGCONT');
     for (const { stdout } of await replies) t.match(stdout, /"task":"web\./);
+    // The packet threads pass the new holder's traffic before the agent knows of the move.
+    await tracks(manager, 'SYN_SENT', [443], 0);
     t.match(await synAcks(), /packets 0 /, 'only the new holder answers');
   });
 
