@@ -936,12 +936,17 @@ test('1: a reboot can displace a kept connection that waits for its response', a
 test('1: of two nodes that search for one source port, one can displace the other', async (t) => {
   const idle = { style: 'idle', answer: { task: 'web2', atMs: 1_000 } };
   const waiting = long('unanswered', 60, 170, { ...idle, ...enteringAt('host4') });
-  const twin = long('answered', 1, 1, { ...idle, ...enteringAt('host3') });
+  const twinAt = (at: number, more = {}) =>
+    long('broken', at, at, { ...idle, ...enteringAt('host3'), ...more });
+  const twin = twinAt(60);
   const [own, other] = [fault('power-cut', 'host4', 10, 20), fault('power-cut', 'host3', 30, 40)];
   t.same(brokenBy(waiting, twin, own, other), []);
   t.same(brokenBy(waiting, own, other), [1], 'its source port is unique');
   t.same(brokenBy(waiting, twin, own), [1], 'no other node searches');
   t.same(brokenBy(waiting, twin, other), [1], 'its own node knows the connection');
+  t.same(brokenBy(waiting, twinAt(50), own, other), [1], 'the other search has ended');
+  const elsewhere = twinAt(60, { answer: { task: 'web3', atMs: 1_000 } });
+  t.same(brokenBy(waiting, elsewhere, own, other), [1], 'the other connection has another task');
 });
 
 test('1: a removed host breaks connections only while it answers for their address', async (t) => {
@@ -960,6 +965,8 @@ test('1: a removed host breaks connections only while it answers for their addre
   const broken = (at: number) => long('broken', at, at, { client: 'outside', route: FLOATING });
   t.same(brokenBy(moves, fault('removal', 'host4', 10, 30), broken(11)), []);
   t.same(brokenBy(moves, fault('removal', 'host4', 10, 30), broken(13)), [1], 'it has let go');
+  const waited = { ...broken(11), atMs: 13_500 };
+  t.same(brokenBy(moves, fault('removal', 'host4', 10, 30), waited), [1], 'a later reset');
   t.same(brokenBy(moves, fault('sigstop', 'host4', 10, 12), broken(11)), [1], 'it is a member');
 });
 

@@ -64,7 +64,7 @@ export class Timeline {
   /** Time at which the removal of all services began. */
   readonly removalMs: number;
   readonly #tasksById: ReadonlyMap<string | undefined, TaskLife>;
-  readonly #entriesByPort = new Map<string, Set<string>>();
+  readonly #exchangesByPort = new Map<string, Exchange[]>();
   readonly #delaysByConnection = new Map<string, Span[]>();
   readonly #gaps: ReadonlyMap<string, Gaps>;
 
@@ -91,14 +91,14 @@ export class Timeline {
         this.#delaysByConnection.set(connectionOf(exchange), [...this.delaysOf(exchange), delay]);
       }
       if (exchange.route.node === undefined) continue;
-      const entries = this.#entriesByPort.get(portOf(exchange)) ?? new Set();
-      this.#entriesByPort.set(portOf(exchange), entries.add(exchange.route.node));
+      this.#exchangesByPort.getOrInsert(portOf(exchange), []).push(exchange);
     }
   }
 
-  /** Returns the nodes at whose published port the client of an exchange has used its source port. */
-  entriesOfPort(exchange: Exchange): string[] {
-    return [...(this.#entriesByPort.get(portOf(exchange)) ?? [])];
+  /** Returns the exchanges for which a client has used the same source port at other nodes. */
+  twinsOf(exchange: Exchange): Exchange[] {
+    const all = this.#exchangesByPort.get(portOf(exchange)) ?? [];
+    return all.filter(({ route }) => route.node !== exchange.route.node);
   }
 
   /** Returns the waits for all late answers on the connection of an exchange. */

@@ -164,16 +164,19 @@ function repeatedMs({ outages }: Path, sentMs: number): number {
 function displacedMs(timeline: Timeline, exchange: Exchange): number {
   const { route, answer, openedMs, askedMs } = exchange;
   if (route.entrance !== 'published' || !answer) return NEVER;
-  const others = timeline.entriesOfPort(exchange).filter((node) => node !== route.node);
-  const mustSearch = (node: string | undefined) =>
+  const twins = timeline.twinsOf(exchange);
+  const searches = (one: Exchange) =>
+    one.answer?.task === answer.task &&
+    Math.abs(one.askedMs - askedMs) <= FLIGHT_MS &&
     timeline.outages.some(
-      (one) =>
-        one.node === node &&
-        resetsNode(one.cause) &&
-        isWithin(one.fromMs, { fromMs: answer.atMs, toMs: askedMs }),
+      ({ node, cause, fromMs }) =>
+        node === one.route.node &&
+        resetsNode(cause) &&
+        isWithin(fromMs, { fromMs: one.answer!.atMs, toMs: one.askedMs }),
     );
-  if (mustSearch(route.node) && others.some(mustSearch)) return askedMs;
+  if (searches(exchange) && twins.some(searches)) return askedMs;
   if (route.hostName === undefined) return NEVER;
+  const others = twins.map((twin) => twin.route.node);
   const reboot = timeline.outages.find(
     ({ cause, node, fromMs, toMs }) =>
       resetsNode(cause) && others.includes(node) && openedMs < fromMs && askedMs < toMs,
@@ -332,10 +335,11 @@ function hasOutlastedProxy(timeline: Timeline, exchange: Exchange): boolean {
 
 /** Checks whether a removed host, which reaches no other node, has answered for the floating address. */
 function hasMetRemovedHolder(timeline: Timeline, exchange: Exchange, path: Path): boolean {
-  const wait = waitOf(exchange);
-  const holders = holdersOf(timeline, exchange.route.host, wait);
+  const { route, askedMs, atMs } = exchange;
+  const reset = { fromMs: Math.max(askedMs, atMs - FLIGHT_MS), toMs: atMs };
+  const holders = holdersOf(timeline, route.host, reset);
   return path.entryOutages.some(
-    (one) => one.cause === 'removal' && holders.includes(one.node) && overlap(one, wait),
+    (one) => one.cause === 'removal' && holders.includes(one.node) && overlap(one, reset),
   );
 }
 
