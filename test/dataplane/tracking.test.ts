@@ -213,29 +213,34 @@ inBothFamilies('a repeated SYN-ACK, which may get lost, does not hide the next S
   t.same([syn(), syn()], ['port bob', 'drop stale-syn']);
 });
 
-inBothFamilies('a direct flow gives way to a VIP flow that another thread opens', (t, node) => {
-  const other = new Node(node.family);
-  other.send('alice', ALICE, `${VIPS.bob}:80`, UDP);
-  const { vswitch, flows } = node.world;
-  const hook = vswitch.hook!;
-  // The other thread writes the table between this thread's lookup and its record.
-  vswitch.hook = {
-    check(sender) {
-      vswitch.hook = hook;
-      flows.set(other.world.flows);
-      hook.check(sender);
-    },
-  };
-  t.equal(node.send('alice', ALICE, BOB, UDP), 'port bob');
-  const port = vswitch.packet.sourcePort;
-  t.not(port, 40_000);
-  const replyTo = (to: string) => {
-    const frame = ethernetFrame(frameIn(node.family, { from: BOB, to, ...UDP }));
-    return node.world.sendBytes('bob', frame, node.nowMs).replace(/.* /, '');
-  };
-  t.equal(replyTo(`240.0.1.11:${port}`), `${BOB}>${ALICE}`);
-  t.equal(replyTo(ALICE), `${VIPS.bob}:80>${ALICE}`);
-});
+for (const [name, request, reply] of [
+  ['UDP', UDP, UDP],
+  ['TCP', SYN, SYN_ACK],
+] as const) {
+  inBothFamilies(`a direct ${name} flow gives way to another thread's VIP flow`, (t, node) => {
+    const other = new Node(node.family);
+    other.send('alice', ALICE, `${VIPS.bob}:80`, request);
+    const { vswitch, flows } = node.world;
+    const hook = vswitch.hook!;
+    // The other thread writes the table between this thread's lookup and its record.
+    vswitch.hook = {
+      check(sender) {
+        vswitch.hook = hook;
+        flows.set(other.world.flows);
+        hook.check(sender);
+      },
+    };
+    t.equal(node.send('alice', ALICE, BOB, request), 'port bob');
+    const port = vswitch.packet.sourcePort;
+    t.not(port, 40_000);
+    const replyTo = (to: string) => {
+      const frame = ethernetFrame(frameIn(node.family, { from: BOB, to, ...reply }));
+      return node.world.sendBytes('bob', frame, node.nowMs).replace(/.* /, '');
+    };
+    t.equal(replyTo(`240.0.1.11:${port}`), `${BOB}>${ALICE}`);
+    t.equal(replyTo(ALICE), `${VIPS.bob}:80>${ALICE}`);
+  });
+}
 
 inBothFamilies('a holder that wakes drops only the SYNs from its host', (t, node) => {
   node.world.vswitch.dropsHostSyns = true;
