@@ -13,13 +13,14 @@ import { setTimeout as delay } from 'node:timers/promises';
 import type { ClientSockets } from './client-flows.ts';
 import { runControlFlow } from './control-flow.ts';
 import { Journal } from './journal.ts';
+import { TICK_MS } from './plan.ts';
 import { type Orders, type Pace, Traffic } from './traffic.ts';
 
 /**
  * Until V8 has compiled the code of all agents and clients, two cores cannot carry the traffic at
  * its fixed rate. The probes take that long.
  */
-const PACE: Pace = { tickMs: 200, ticksPerRequest: 3, probeRounds: 20 };
+const PACE: Pace = { tickMs: TICK_MS, ticksPerRequest: 3, probeRounds: 20 };
 /** Nice value of the process's session. With autogroups, its own counts only within the session. */
 const AUTOGROUP = '/proc/self/autogroup';
 

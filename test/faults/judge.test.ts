@@ -264,7 +264,7 @@ test('1: a connection waits only as long as an outage and TCP explain', async (t
   t.same(brokenBy(restart, resent(45)), [1], 'later than the retransmission timeout');
   t.same(brokenBy(fault('sigterm', 'host2', 10, 26), resent(42)), [1], 'a probe on a free path');
   const twice = [fault('sigterm', 'host2', 10, 28), fault('sigstop', 'host2', 29, 30)];
-  t.same(brokenBy(twice, long('late', 10, 29), probed), [1], 'another outage loses the message');
+  t.same(brokenBy(twice, long('late', 10, 29), probed), [1], 'a later freeze loses no message');
   const cut = fault('partition', 'host2', 10, 25);
   t.same(brokenBy(cut, long('late', 10, 29), probed), [1], 'no answer has waited for an agent');
   t.same(
@@ -272,6 +272,29 @@ test('1: a connection waits only as long as an outage and TCP explain', async (t
     [1],
     'a late reset',
   );
+});
+
+test('1: TCP repeats a lost message late until it has forgotten a long round trip', async (t) => {
+  const freeze = fault('sigstop', 'host2', 10, 34);
+  /** Returns a wait for the frozen agent, and a wait of a message that meets a second outage. */
+  const waits = (kind: Fault['kind'], asked: number, seconds: number, service = 'guarded') => {
+    const at = (atSeconds: number) => ({
+      route: vipOf(service),
+      answer: { task: `${service}2`, atMs: atSeconds * 1_000 - 200 },
+    });
+    return [
+      long('late', 10, 34, at(10)),
+      fault(kind, 'host2', asked - 0.5, asked + 2),
+      long('late', asked, asked + seconds, at(asked)),
+    ];
+  };
+  t.same(brokenBy(freeze, waits('sigterm', 37, 10)), [], 'a restart loses encrypted packets');
+  t.same(brokenBy(freeze, waits('partition', 37, 10, 'web')), []);
+  t.same(brokenBy(freeze, waits('sigterm', 37, 10, 'web')), [1], 'plain packets wait');
+  t.same(brokenBy(freeze, waits('sigstop', 37, 10)), [1], 'a frozen agent keeps its keys');
+  t.same(brokenBy(freeze, waits('sigterm', 37, 15)), [1], 'later than the timeout');
+  t.same(brokenBy(freeze, waits('sigterm', 40, 10)), [1], 'the timeout has shrunk');
+  t.same(brokenBy(freeze, waits('sigterm', 37, 10).slice(1)), [1], 'without an earlier wait');
 });
 
 test('1: a host that was cut off serves again within 5 s, also with its old tasks', async (t) => {

@@ -15,6 +15,8 @@ export const STATEFUL = 'stateful';
 export const BARE = 'bare';
 /** Backlog that a burst of connections overflows. */
 export const SMALL_BACKLOG = 5;
+/** Interval between the messages of a long connection on real hosts. */
+export const TICK_MS = 200;
 
 export interface NodePlan {
   readonly name: string;

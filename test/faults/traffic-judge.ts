@@ -20,7 +20,7 @@ import {
   resetsNode,
   silencesNode,
 } from './outages.ts';
-import { SMALL_BACKLOG } from './plan.ts';
+import { SMALL_BACKLOG, TICK_MS } from './plan.ts';
 import {
   coveredMs,
   isWithin,
@@ -270,22 +270,37 @@ function stuckSearches(timeline: Timeline, { route, answer }: Exchange, path: Pa
 }
 
 /**
- * Returns the time after which TCP repeats a message that an agent's outage loses, if that outage has
- * delayed the previous answer. An eighth of the delay enters the smoothed round trip (RFC 6298), and a
- * loss probe waits for two (RFC 8985). If that is lost too, the timeout adds nine eighths of the delay.
+ * Returns the time after which TCP repeats a lost message, if an agent's outage has delayed an earlier
+ * answer. An eighth of the delay enters the smoothed round trip (RFC 6298), and a loss probe waits for
+ * two (RFC 8985). If that is lost too, the timeout adds nine eighths of the delay. Each further round
+ * trip takes an eighth off the smoothed one, and ten of them at least halve Linux's timeout.
  */
 function lossProbeMs(timeline: Timeline, exchange: Exchange, path: Path): number {
-  const { askedMs } = exchange;
-  const justBefore = { fromMs: askedMs - FLIGHT_MS, toMs: askedMs };
-  const delay = timeline.delaysOf(exchange).find(({ toMs }) => isWithin(toMs, justBefore));
-  if (delay === undefined) return 0;
-  const outages = path.outages.filter((one) => lacksOnlyAgent(one) && isWithin(askedMs, one));
-  const times = outages.map((outage) => {
-    const delayMs = coveredMs(delay, [outage]);
-    const probeMs = delayMs / 4;
-    return isWithin(askedMs + probeMs, outage) ? probeMs + (delayMs * 9) / 8 : probeMs;
-  });
+  const { askedMs, answer } = exchange;
+  const delay = timeline.delaysOf(exchange).findLast(({ toMs }) => toMs <= askedMs);
+  if (delay === undefined || answer === undefined) return 0;
+  const roundTrips = Math.max(0, answer.atMs - delay.toMs) / TICK_MS;
+  const ofAgents = path.outages.filter(lacksOnlyAgent);
+  const losesPackets = (outage: Outage) =>
+    !lacksOnlyAgent(outage) ||
+    (outage.cause !== 'sigstop' && isEncrypted(timeline, exchange, path));
+  const times = path.outages
+    .filter((outage) => isWithin(askedMs, outage))
+    .map((outage) => {
+      const delayMs = coveredMs(delay, losesPackets(outage) ? ofAgents : [outage]);
+      const probeMs = (delayMs / 4) * (7 / 8) ** roundTrips;
+      const timeoutMs = (delayMs * 9) / 8 / 2 ** (roundTrips / 10);
+      return isWithin(askedMs + probeMs, outage) ? probeMs + timeoutMs : probeMs;
+    });
   return Math.max(0, ...times);
+}
+
+function isEncrypted(timeline: Timeline, exchange: Exchange, { servers }: Path): boolean {
+  const { route, askedMs } = exchange;
+  return (
+    timeline.service(route.service)?.network === 'encrypted' ||
+    servers.some(({ node }) => timeline.encrypts(timeline.entryOf(exchange), node, askedMs))
+  );
 }
 
 /** Checks whether an idle connection has outlived its task, although its path was free. */
@@ -448,10 +463,7 @@ function mayLoseDatagram(timeline: Timeline, exchange: Exchange, path: Path): bo
   const { askedMs, client, route } = exchange;
   // Packets wait for a restarting agent. But the next agent cannot decrypt them, and a floating
   // address takes no queue along.
-  const isFragile =
-    timeline.service(route.service)?.network === 'encrypted' ||
-    path.servers.some(({ node }) => timeline.encrypts(timeline.entryOf(exchange), node, askedMs)) ||
-    route.entrance === 'floating';
+  const isFragile = isEncrypted(timeline, exchange, path) || route.entrance === 'floating';
   // A flow whose task has ended can go to any other task.
   const hasMoved = path.servers.some((task) => endOf(task).fromMs <= askedMs);
   const others = hasMoved ? timeline.tasksOf(route.service) : [];
