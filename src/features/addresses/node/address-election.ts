@@ -20,7 +20,7 @@ const ISOLATED_TICKS = 12;
 const HANDOVER_TICKS = 8;
 /** Interval between the announcements of a holder without managers, which may have an unseen rival. */
 const REFRESH_TICKS = 120;
-/** Minimum interval between two defenses of an address (RFC 5227 section 2.4: 10 s). */
+/** Minimum interval between two defenses against an unknown host (RFC 5227 section 2.4: 10 s). */
 const DEFEND_TICKS = 40;
 /** Number of ticks within which a holder has recovered the connections of its predecessors. */
 const RECOVERY_TICKS = RECOVERY_MS / TICK_MS;
@@ -284,6 +284,9 @@ export class AddressElection {
       seat.contestedAt = this.#now;
       // The delay lets gossip deliver the claim of a rightful successor.
       this.#doubt(address, seat, QUIET_TICKS + 1);
+    } else if (this.#now - seat.claimedAt < DEFEND_TICKS) {
+      // Clients follow the last announcement, and a predecessor that was cut off soon gives up.
+      this.#doubt(address, seat);
     }
     return this.decide();
   }

@@ -322,6 +322,39 @@ test('a holder reports an unknown host that announces its address', async (t) =>
   t.strictSame([...sim.reporters], [FIRST]);
 });
 
+test('a successor has the last word against a removed holder, in both families', async (t) => {
+  for (const address of [ADDRESS, '2001:db8::100']) {
+    const [removed = '', successor = ''] = rankNodes(address, WORKERS);
+    for (let pause = 1; pause <= 24; pause++) {
+      const sim = new AddressSim(['m1', ...WORKERS], [address]);
+      sim.setEligible(WORKERS);
+      sim.run(SETTLED);
+      stop(sim, removed);
+      sim.declaredDead = removed;
+      sim.setEligible(WORKERS.filter((id) => id !== removed));
+      while (sim.holders(address).length === 0) sim.run(1);
+      // The removed node defends the address, and later repeats its announcement.
+      for (const ticks of [5, pause]) {
+        sim.run(ticks);
+        sim.clientCache.set(address, removed);
+        sim.node(successor).unread.add(address);
+      }
+      sim.run(2_250 / TICK_MS);
+      t.equal(sim.clientCache.get(address), successor, `${address} after ${pause} ticks`);
+    }
+  }
+});
+
+test('a holder defends its address against an unknown host once in 10 s', async (t) => {
+  const sim = started();
+  stop(sim, FIRST);
+  sim.run(2 * SETTLED);
+  const holder = sim.node(SECOND);
+  holder.frames = [];
+  sim.run(30_000 / TICK_MS, () => holder.unread.add(ADDRESS));
+  t.equal(holder.frames.length, 6, 'three series of two announcements');
+});
+
 test('an address without a holder causes a warning, unless the nodes are still choosing', async (t) => {
   const sim = new AddressSim(['m1'], [ADDRESS]);
   const warnings = () => vacancyWarnings(sim.node('m1').election.offers.holders()).join();
