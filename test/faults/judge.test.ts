@@ -277,14 +277,20 @@ test('1: a connection waits only as long as an outage and TCP explain', async (t
 test('1: TCP repeats a lost message late until it has forgotten a long round trip', async (t) => {
   const freeze = fault('sigstop', 'host2', 10, 34);
   /** Returns a wait for the frozen agent, and a wait of a message that meets a second outage. */
-  const waits = (kind: Fault['kind'], asked: number, seconds: number, service = 'guarded') => {
+  const waits = (
+    kind: Fault['kind'],
+    asked: number,
+    seconds: number,
+    service = 'guarded',
+    lossSeconds = 2,
+  ) => {
     const at = (atSeconds: number) => ({
       route: vipOf(service),
       answer: { task: `${service}2`, atMs: atSeconds * 1_000 - 200 },
     });
     return [
       long('late', 10, 34, at(10)),
-      fault(kind, 'host2', asked - 0.5, asked + 2),
+      fault(kind, 'host2', asked - 0.5, asked + lossSeconds),
       long('late', asked, asked + seconds, at(asked)),
     ];
   };
@@ -295,6 +301,30 @@ test('1: TCP repeats a lost message late until it has forgotten a long round tri
   t.same(brokenBy(freeze, waits('sigterm', 37, 15)), [1], 'later than the timeout');
   t.same(brokenBy(freeze, waits('sigterm', 40, 10)), [1], 'the timeout has shrunk');
   t.same(brokenBy(freeze, waits('sigterm', 37, 10).slice(1)), [1], 'without an earlier wait');
+  t.same(brokenBy(freeze, waits('sigterm', 37, 37, 'guarded', 14)), [], 'the timeout doubles');
+  t.same(brokenBy(freeze, waits('sigterm', 37, 42, 'guarded', 14)), [1], 'later than its double');
+  t.same(brokenBy(freeze, waits('sigterm', 37, 37, 'guarded', 14).slice(1)), [1]);
+});
+
+test('1: a new holder can search for a kept connection while another proxy is silent', async (t) => {
+  const holds = (node: string, at: number, isHeld = true): Event => ({
+    kind: 'holder',
+    atMs: at * 1_000,
+    node,
+    address: FLOATING.host,
+    isHeld,
+  });
+  const kept = { client: 'outside', route: { ...FLOATING, hostName: 'web.test' } };
+  const crash = [holds('host2', 0), fault('sigkill', 'host2', 10, 25), holds('host2', 10, false)];
+  const events = [...crash, holds('host4', 11), long('late', 10.5, 30, kept)];
+  const silence = fault('sigkill', 'host1', 28, 40);
+  const next = (asked: number, at = 44) => long('late', asked, at, kept);
+  t.same(brokenBy(events, silence, next(30.2)), []);
+  t.same(brokenBy(events, next(30.2)), [2], 'all proxies answer');
+  t.same(brokenBy(events, silence, next(30.6)), [2], 'the search has ended');
+  t.same(brokenBy(events, silence, next(30.2, 70)), [2], 'long after the silence');
+  const early = [...crash, holds('host4', 10.2), long('late', 10.5, 30, kept)];
+  t.same(brokenBy(early, silence, next(30.2)), [2], 'the new holder knows the connection');
 });
 
 test('1: a host that was cut off serves again within 5 s, also with its old tasks', async (t) => {

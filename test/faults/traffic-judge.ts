@@ -198,6 +198,7 @@ function hasHung(timeline: Timeline, exchange: Exchange, path: Path, silencedMs:
     ...(isNew
       ? failoversAfterLostAnswer(timeline, exchange, path)
       : stuckSearches(timeline, exchange, path)),
+    ...stuckProxySearches(timeline, exchange),
     { fromMs: silencedMs, toMs: NEVER },
   ];
   const detours = [
@@ -270,6 +271,25 @@ function stuckSearches(timeline: Timeline, { route, answer }: Exchange, path: Pa
 }
 
 /**
+ * Returns the times in which a floating address's new holder cannot ask every proxy. It has seen no
+ * segment of a connection whose previous request has waited in a proxy through the move.
+ */
+function stuckProxySearches(timeline: Timeline, exchange: Exchange): Span[] {
+  const { route, answer, askedMs } = exchange;
+  if (route.hostName === undefined || answer === undefined) return [];
+  const previous = timeline
+    .delaysOf(exchange)
+    .find(({ toMs }) => Math.abs(answer.atMs - toMs) < TICK_MS);
+  if (previous === undefined) return [];
+  const hasMoved = timeline.tenures.some(
+    ({ address, fromMs }) => address === route.host && isWithin(fromMs, previous),
+  );
+  return hasMoved
+    ? timeline.outages.filter((one) => silencesNode(one) && isWithin(askedMs, one))
+    : [];
+}
+
+/**
  * Returns the time after which TCP repeats a lost message, if an agent's outage has delayed an earlier
  * answer. An eighth of the delay enters the smoothed round trip (RFC 6298), and a loss probe waits for
  * two (RFC 8985). If that is lost too, the timeout adds nine eighths of the delay. Each further round
@@ -290,7 +310,10 @@ function lossProbeMs(timeline: Timeline, exchange: Exchange, path: Path): number
       const delayMs = coveredMs(delay, losesPackets(outage) ? ofAgents : [outage]);
       const probeMs = (delayMs / 4) * (7 / 8) ** roundTrips;
       const timeoutMs = (delayMs * 9) / 8 / 2 ** (roundTrips / 10);
-      return isWithin(askedMs + probeMs, outage) ? probeMs + timeoutMs : probeMs;
+      if (!isWithin(askedMs + probeMs, outage)) return probeMs;
+      if (!isWithin(askedMs + probeMs + timeoutMs, outage)) return probeMs + timeoutMs;
+      // A doubled timeout is as long as all earlier ones together, and the first one once more.
+      return 2 * (outage.toMs - askedMs) - probeMs + timeoutMs;
     });
   return Math.max(0, ...times);
 }
