@@ -304,6 +304,15 @@ test('1: TCP repeats a lost message late until it has forgotten a long round tri
   t.same(brokenBy(freeze, waits('sigterm', 37, 37, 'guarded', 14)), [], 'the timeout doubles');
   t.same(brokenBy(freeze, waits('sigterm', 37, 42, 'guarded', 14)), [1], 'later than its double');
   t.same(brokenBy(freeze, waits('sigterm', 37, 37, 'guarded', 14).slice(1)), [1]);
+
+  const oneFreeze = [fault('sigstop', 'host2', 10, 38), long('late', 10, 18)];
+  t.same(brokenBy(oneFreeze, long('late', 18.2, 60)), []);
+  t.same(brokenBy(oneFreeze, long('late', 18.2, 64)), [1], 'a freeze loses no retransmission');
+  const byName = [fault('sigstop', 'host4', 10, 34), long('late', 10, 34, BY_NAME)];
+  const next = long('late', 37, 49, BY_NAME);
+  t.same(brokenBy(byName, fault('partition', 'host4', 36.5, 39), next), []);
+  const avoidable = [fault('sigstop', 'host4', 37, 38), fault('partition', 'host2', 34.5, 39)];
+  t.same(brokenBy(byName, avoidable, next), [1], 'the proxy can use another task');
 });
 
 test('1: a new holder can search for a kept connection while another proxy is silent', async (t) => {
@@ -325,6 +334,12 @@ test('1: a new holder can search for a kept connection while another proxy is si
   t.same(brokenBy(events, silence, next(30.2, 70)), [2], 'long after the silence');
   const early = [...crash, holds('host4', 10.2), long('late', 10.5, 30, kept)];
   t.same(brokenBy(early, silence, next(30.2)), [2], 'the new holder knows the connection');
+  const drain = operation({ kind: 'drain', node: 'host1' }, 5, 45);
+  t.same(brokenBy(events, drain, silence, next(30.2)), [2], 'the silent node has no proxy');
+  const cutOff = [holds('host2', 0), fault('partition', 'host2', 9, 13), holds('host2', 10, false)];
+  const lost = [...cutOff, holds('host4', 11), fault('sigstop', 'host3', 10, 29), events.at(-1)!];
+  t.same(brokenBy(lost, silence), []);
+  t.same(brokenBy(lost, silence, next(30.2)), [2], 'the earlier request has reached no proxy');
 });
 
 test('1: a host that was cut off serves again within 5 s, also with its old tasks', async (t) => {

@@ -20,7 +20,7 @@ import {
   resetsNode,
   silencesNode,
 } from './outages.ts';
-import { SMALL_BACKLOG, TICK_MS } from './plan.ts';
+import { drains, SMALL_BACKLOG, TICK_MS } from './plan.ts';
 import {
   coveredMs,
   isWithin,
@@ -198,7 +198,7 @@ function hasHung(timeline: Timeline, exchange: Exchange, path: Path, silencedMs:
     ...(isNew
       ? failoversAfterLostAnswer(timeline, exchange, path)
       : stuckSearches(timeline, exchange, path)),
-    ...stuckProxySearches(timeline, exchange),
+    ...stuckProxySearches(timeline, exchange, path),
     { fromMs: silencedMs, toMs: NEVER },
   ];
   const detours = [
@@ -216,8 +216,8 @@ function hasHung(timeline: Timeline, exchange: Exchange, path: Path, silencedMs:
       isNew &&
       detours.some((span) => isWithin(free.fromMs, { ...span, fromMs: span.fromMs - FLIGHT_MS }));
     const patienceMs = isDiverted ? REACTION_MS : ANSWER_MS;
-    const probeMs = waitedMs > 0 ? lossProbeMs(timeline, exchange, path) - waitedMs : 0;
-    const resentMs = Math.max(backoff * waitedMs, probeMs);
+    const raisedMs = waitedMs > 0 ? raisedTimeoutMs(timeline, exchange, path) - waitedMs : 0;
+    const resentMs = Math.max(backoff * waitedMs, raisedMs);
     const allowedMs = isDead && waitedMs === 0 ? FLIGHT_MS : resentMs + patienceMs;
     const overflow = backoff > 1 && waitedMs === 0 ? overflowOf(timeline, exchange, path) : [];
     const spentMs = uncovered(free, overflow).reduce(
@@ -274,7 +274,7 @@ function stuckSearches(timeline: Timeline, { route, answer }: Exchange, path: Pa
  * Returns the times in which a floating address's new holder cannot ask every proxy. It has seen no
  * segment of a connection whose previous request has waited in a proxy through the move.
  */
-function stuckProxySearches(timeline: Timeline, exchange: Exchange): Span[] {
+function stuckProxySearches(timeline: Timeline, exchange: Exchange, path: Path): Span[] {
   const { route, answer, askedMs } = exchange;
   if (route.hostName === undefined || answer === undefined) return [];
   const previous = timeline
@@ -284,9 +284,26 @@ function stuckProxySearches(timeline: Timeline, exchange: Exchange): Span[] {
   const hasMoved = timeline.tenures.some(
     ({ address, fromMs }) => address === route.host && isWithin(fromMs, previous),
   );
-  return hasMoved
-    ? timeline.outages.filter((one) => silencesNode(one) && isWithin(askedMs, one))
-    : [];
+  // The client repeats a request that no proxy got, and so shows the connection to the new holder.
+  const wasLost = path.entryOutages.some(
+    (one) => !lacksOnlyAgent(one) && isWithin(previous.fromMs - FLIGHT_MS, one),
+  );
+  if (!hasMoved || wasLost) return [];
+  return timeline.outages.filter(
+    (one) => silencesNode(one) && isWithin(askedMs, one) && !followsDrain(timeline, one),
+  );
+}
+
+/** Checks whether a drain has stopped a node's proxy before an outage. */
+function followsDrain({ operations }: Timeline, { cause, node, fromMs }: Outage): boolean {
+  return (
+    cause === 'reboot' ||
+    operations.some(
+      ({ operation, beganMs, atMs }) =>
+        drains(operation, node) &&
+        isWithin(fromMs, { fromMs: beganMs + PROXY_DRAIN_MS, toMs: atMs }),
+    )
+  );
 }
 
 /**
@@ -295,7 +312,7 @@ function stuckProxySearches(timeline: Timeline, exchange: Exchange): Span[] {
  * two (RFC 8985). If that is lost too, the timeout adds nine eighths of the delay. Each further round
  * trip takes an eighth off the smoothed one, and ten of them at least halve Linux's timeout.
  */
-function lossProbeMs(timeline: Timeline, exchange: Exchange, path: Path): number {
+function raisedTimeoutMs(timeline: Timeline, exchange: Exchange, path: Path): number {
   const { askedMs, answer } = exchange;
   const delay = timeline.delaysOf(exchange).findLast(({ toMs }) => toMs <= askedMs);
   if (delay === undefined || answer === undefined) return 0;
@@ -304,14 +321,15 @@ function lossProbeMs(timeline: Timeline, exchange: Exchange, path: Path): number
   const losesPackets = (outage: Outage) =>
     !lacksOnlyAgent(outage) ||
     (outage.cause !== 'sigstop' && isEncrypted(timeline, exchange, path));
-  const times = path.outages
+  const times = [...path.entryOutages, ...path.proxyOutages, ...path.serverOutages]
     .filter((outage) => isWithin(askedMs, outage))
     .map((outage) => {
       const delayMs = coveredMs(delay, losesPackets(outage) ? ofAgents : [outage]);
       const probeMs = (delayMs / 4) * (7 / 8) ** roundTrips;
       const timeoutMs = (delayMs * 9) / 8 / 2 ** (roundTrips / 10);
       if (!isWithin(askedMs + probeMs, outage)) return probeMs;
-      if (!isWithin(askedMs + probeMs + timeoutMs, outage)) return probeMs + timeoutMs;
+      if (!losesPackets(outage) || !isWithin(askedMs + probeMs + timeoutMs, outage))
+        return probeMs + timeoutMs;
       // A doubled timeout is as long as all earlier ones together, and the first one once more.
       return 2 * (outage.toMs - askedMs) - probeMs + timeoutMs;
     });
