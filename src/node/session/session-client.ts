@@ -320,6 +320,7 @@ export class SessionClient {
       this.#requireLatest(message.change.recovery ?? this.#current?.recovery, manager);
     if (this.#connected !== client) {
       this.#connected = client;
+      this.#failure = undefined;
       this.#refusal = undefined;
       this.#full = true;
       this.#livenessCheck = undefined;

@@ -2,6 +2,7 @@
 import { cpSync, existsSync, renameSync, rmSync, writeFileSync } from 'node:fs';
 import { test } from 'tap';
 import { allReady, eventually, LabAgent, startCluster } from '../../support/lab/cluster.ts';
+import { floatingAddresses } from '../../support/lab/floating-lab.ts';
 import { canMakeLab, Lab } from '../../support/lab/lab.ts';
 import { runningTasks, statusOf } from '../../support/lab/services.ts';
 
@@ -119,8 +120,12 @@ test('a node is a member until a record says otherwise, and only on one host', {
       ...['sh', '-c', `until [ -e ${gate} ]; do sleep 0.1; done`],
     );
     await runningTasks(cluster, 'slow', 1);
+    const [address] = floatingAddresses(manager.host, 100);
+    await manager.weft('address', 'add', address, '--constraint', 'node.labels.edge==yes');
+    await worker.shows(/No node holds the floating address/, 'status');
     await manager.weft('node', 'rm', '--force', 'host2');
     await worker.shows(/disconnected: this node was removed.* tasks have stopped/, 'status');
+    t.notMatch((await worker.weft('status')).stdout, /No node holds/, 'it hears no holder');
     t.has((await statusOf(worker)).cluster, { connected: false, isRemoved: true });
     writeFileSync(gate, '');
     await join();

@@ -99,6 +99,19 @@ test('an unanswered report does not delay the reports of the next session', asyn
   t.equal(node.composed, 2);
 });
 
+test('a removed node does not report the failure of an earlier session', async (t) => {
+  const { time, session, sessions, server } = await connect(t);
+  sessions[0]?.destroy();
+  await once(server, 'ended');
+  t.ok(session.failure);
+  await once(server, 'session');
+  await time.advance(0);
+  const ended = once(server, 'ended');
+  sessions[1]?.write('{"kind":"removed","sequence":2}\n');
+  await ended;
+  t.equal(session.failure, undefined);
+});
+
 test('a session ends after three of the leader’s intervals without a ping', async (t) => {
   const { time, session, server, nextReport } = await connect(t);
   (await nextReport()).answer();

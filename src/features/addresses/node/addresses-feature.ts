@@ -3,7 +3,8 @@ import { NodeAddresses } from './node-addresses.ts';
 
 export const ADDRESSES: Feature<NodeAddresses> = {
   name: 'floating addresses',
-  create({ deps, options, peers, paths, queries, known, dataPlane, publishedPorts }, scope) {
+  create(node, scope) {
+    const { deps, options, peers, paths, queries, known, dataPlane, publishedPorts } = node;
     const addresses = new NodeAddresses(
       {
         scope,
@@ -29,7 +30,8 @@ export const ADDRESSES: Feature<NodeAddresses> = {
       handOver: () => addresses.handOver(),
       addressHolders: () => addresses.holders(),
       status: () => ({ floatingAddresses: addresses.status() }),
-      problems: () => addresses.warnings,
+      // A removed node no longer hears the holders.
+      problems: () => (node.leader.isRemoved ? [] : addresses.warnings),
     };
   },
   metrics(metrics, addresses) {
