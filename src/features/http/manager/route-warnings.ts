@@ -131,6 +131,7 @@ function otherWays(service: ServiceRecord): string[] {
       ): string => shortList(all.filter(test).map(routeName));
       const isMistaken = (route: HttpRoute): boolean =>
         route.port === PublishedPort && !ports.some((one) => one.TargetPort === route.port);
+      const lead = routes.filter(isMistaken).length === 1 ? 'leads' : 'lead';
       return [
         isRestricted &&
           same.some(isOpen) &&
@@ -139,7 +140,7 @@ function otherWays(service: ServiceRecord): string[] {
           same.some(isProtected) &&
           `the protection of ${names(isProtected)} does not cover the published port ${PublishedPort}: remove or restrict that port`,
         routes.some(isMistaken) &&
-          `${names(isMistaken, routes)} leads to port ${PublishedPort} of the tasks, which is the published number: they may listen on ${TargetPort}`,
+          `${names(isMistaken, routes)} ${lead} to port ${PublishedPort} of the tasks, which is the published number: they may listen on ${TargetPort}`,
       ].filter((warning) => warning !== false);
     });
 }
@@ -152,7 +153,8 @@ function readablePasswords(view: StateView, routes: readonly HttpRoute[]): strin
     (route) => !wantsCertificate(route) || (own && !own.get(route.host)),
   );
   if (exposed.length === 0) return [];
-  return [`${shortList(exposed.map(routeName))} accepts passwords by plain HTTP`];
+  const accept = exposed.length === 1 ? 'accepts' : 'accept';
+  return [`${shortList(exposed.map(routeName))} ${accept} passwords by plain HTTP`];
 }
 
 function isOpen(route: HttpRoute): boolean {

@@ -90,6 +90,8 @@ test('a second way into a service causes a warning', async (t) => {
     ['H/admin:3000,from=::1 H/pub:3000,strip', /does not cover \S+\/pub/],
     ['H:3000,auth=staff,plain', /accepts passwords by plain HTTP/],
     ['H:3000,auth=staff', /accepts passwords by plain HTTP/],
+    ['H/a:3000,auth=staff H/b:3000,auth=staff', /\/b accept passwords by plain HTTP/],
+    ['H/a:9004 H/b:9004', /\/b lead to port 9004/, {}, ports(9004)],
     ['H/api:443:3000', /\/api:443 is the prefix of one route/],
     ['H/x:80;b.test:80', /a comma separates routes/],
     ['H:3000', /can still use its HTTP routes/, { 'weft.deny-from': 's0' }],
