@@ -308,6 +308,8 @@ test('1: TCP repeats a lost message late until it has forgotten a long round tri
   const oneFreeze = [fault('sigstop', 'host2', 10, 38), long('late', 10, 18)];
   t.same(brokenBy(oneFreeze, long('late', 18.2, 60)), []);
   t.same(brokenBy(oneFreeze, long('late', 18.2, 64)), [1], 'a freeze loses no retransmission');
+  const longDelay = [fault('sigstop', 'host2', 10, 38), long('late', 10, 30)];
+  t.same(brokenBy(longDelay, long('late', 30.2, 58)), [1], 'nor the message itself');
   const byName = [fault('sigstop', 'host4', 10, 34), long('late', 10, 34, BY_NAME)];
   const next = long('late', 37, 49, BY_NAME);
   t.same(brokenBy(byName, fault('partition', 'host4', 36.5, 39), next), []);
@@ -336,6 +338,9 @@ test('1: a new holder can search for a kept connection while another proxy is si
   t.same(brokenBy(early, silence, next(30.2)), [2], 'the new holder knows the connection');
   const drain = operation({ kind: 'drain', node: 'host1' }, 5, 45);
   t.same(brokenBy(events, drain, silence, next(30.2)), [2], 'the silent node has no proxy');
+  t.same(brokenBy(events, fault('power-cut', 'host1', 28, 40), next(30.2, 38)), []);
+  const failure = fault('power-cut', 'host1', 20, 40);
+  t.same(brokenBy(events, failure, next(30.2, 38)), [2], 'the cluster has given the proxy up');
   const cutOff = [holds('host2', 0), fault('partition', 'host2', 9, 13), holds('host2', 10, false)];
   const lost = [...cutOff, holds('host4', 11), fault('sigstop', 'host3', 10, 29), events.at(-1)!];
   t.same(brokenBy(lost, silence), []);

@@ -289,9 +289,10 @@ function stuckProxySearches(timeline: Timeline, exchange: Exchange, path: Path):
     (one) => !lacksOnlyAgent(one) && isWithin(previous.fromMs - FLIGHT_MS, one),
   );
   if (!hasMoved || wasLost) return [];
-  return timeline.outages.filter(
-    (one) => silencesNode(one) && isWithin(askedMs, one) && !followsDrain(timeline, one),
-  );
+  return timeline.outages
+    .filter((one) => silencesNode(one) && !followsDrain(timeline, one))
+    .map(({ fromMs, toMs, lostMs }) => ({ fromMs, toMs: Math.min(toMs, lostMs + REACTION_MS) }))
+    .filter((silence) => isWithin(askedMs, silence));
 }
 
 /** Checks whether a drain has stopped a node's proxy before an outage. */
@@ -319,10 +320,10 @@ function raisedTimeoutMs(timeline: Timeline, exchange: Exchange, path: Path): nu
   const roundTrips = Math.max(0, answer.atMs - delay.toMs) / TICK_MS;
   const ofAgents = path.outages.filter(lacksOnlyAgent);
   const losesPackets = (outage: Outage) =>
-    !lacksOnlyAgent(outage) ||
-    (outage.cause !== 'sigstop' && isEncrypted(timeline, exchange, path));
+    !lacksOnlyAgent(outage) || isEncrypted(timeline, exchange, path);
   const times = [...path.entryOutages, ...path.proxyOutages, ...path.serverOutages]
-    .filter((outage) => isWithin(askedMs, outage))
+    // A freeze loses no message.
+    .filter((outage) => outage.cause !== 'sigstop' && isWithin(askedMs, outage))
     .map((outage) => {
       const delayMs = coveredMs(delay, losesPackets(outage) ? ofAgents : [outage]);
       const probeMs = (delayMs / 4) * (7 / 8) ** roundTrips;
