@@ -1,8 +1,6 @@
 // Runs the commands of docs/guide/move-a-site.md under load. Only the node's address and the CA
 // differ, the tasks are processes, and the lists omit the test's second name.
 import { writeFileSync } from 'node:fs';
-import { createServer } from 'node:http';
-import { createSecureServer } from 'node:http2';
 import { join } from 'node:path';
 import { type Test, test } from 'tap';
 import { readGuide, stepRunner, stepsOf } from '../../support/guide-steps.ts';
@@ -14,10 +12,10 @@ import {
   siteCertificate,
 } from '../../support/http/site-certificates.ts';
 import { SITE_COMMAND, SITE_PORT, SiteClient } from '../../support/http/site-client.ts';
-import { eventually, startCluster, WEFT } from '../../support/lab/cluster.ts';
+import { eventually, startCluster, startScript, WEFT } from '../../support/lab/cluster.ts';
 import { canMakeLab, Lab } from '../../support/lab/lab.ts';
 import { logOnFailure } from '../../support/lab/manager-hosts.ts';
-import { enterNetns, inNetns } from '../../support/lab/own-netns.ts';
+import { enterNetns } from '../../support/lab/own-netns.ts';
 import { SteadyLoad } from '../http/steady-load.ts';
 
 /** Name of the guide. Its certificate is near its end, so ACME takes over before the removal. */
@@ -43,12 +41,9 @@ async function start(t: Test) {
 
   const shop = await siteCertificate([SHOP], { notBeforeMs: Date.now() - 70 * DAY_MS });
   const blog = await siteCertificate([BLOG]);
-  const server = createSecureServer({ cert: shop.certificate, key: shop.key, allowHTTP1: true });
-  server.addContext(BLOG, { cert: blog.certificate, key: blog.key });
-  server.on('request', (_, response) => response.end('{"task":"old"}'));
-  const plain = createServer((_, response) => response.writeHead(404).end());
-  inNetns(`/run/netns/${netns}`, () => [server.listen(443), plain.listen(80)]);
-  t.teardown(() => void [server.close(), plain.close()]);
+  // Node accepts one connection per turn of its event loop, and the load makes this process's turns long.
+  const sites = JSON.stringify({ [SHOP]: shop.pem, [BLOG]: blog.pem });
+  await (await startScript(lab, netns, 'old-web-server.ts', [sites])).next();
 
   const ca = SITE_ROOT + pebble.root;
   const files = { 'fullchain.pem': shop.certificate + SITE_ROOT, 'privkey.pem': shop.key, ca };
