@@ -100,6 +100,22 @@ test('a route is private on every node once its command has returned', {
       );
   });
 
+  await t.test('a proxy that stops keeps its passwords when another route changes', async (t) => {
+    const update = (...flags: string[]) => manager.weft('service', 'update', ...flags, 'shop');
+    const setAvailability = (value: string) =>
+      manager.weft('node', 'update', '--availability', value, agents[1]!.host.name);
+    // The kept connection stays with the proxy, and prolongs its drain.
+    t.has(await clients[1]!.get(ADMIN, as('ann:first')), { status: 200 });
+    await setAvailability('drain');
+    await update('--http-add', `other.test:${SITE_PORT},from=::1`);
+    t.has(await clients[1]!.get(ADMIN, as('ann:first')), { status: 200 });
+    t.has(await clients[1]!.get(ADMIN, as('ann:wrong')), { status: 401 });
+    t.has(await clients[1]!.get('http://other.test'), { status: 403 });
+    clients[1]!.close();
+    await setAvailability('active');
+    await update('--http-rm', 'other.test');
+  });
+
   await t.test(
     'the protection outlasts the agent, and a secret that is gone admits nobody',
     async (t) => {

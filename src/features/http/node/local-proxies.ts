@@ -52,6 +52,8 @@ export class LocalProxies {
   readonly #proxies = new Map<string, Proxy>();
   readonly #services = new Selection<ServiceAssignment>(({ httpProxy }) => httpProxy !== undefined);
   #service: ServiceAssignment | undefined;
+  /** Secrets of the option `auth` by ID, undefined until received. BOUNDED by the routes. */
+  #passwords = new Map<string, Uint8Array | undefined>();
   #answers: ChallengeAnswers = {};
   #absentSinceMs: number | undefined;
   #hasFailed = false;
@@ -61,7 +63,7 @@ export class LocalProxies {
   constructor(node: LocalProxiesDeps, scope: Scope) {
     this.#node = node;
     this.#scope = scope;
-    this.#routeMap = new RouteMap(node.view, (id) => node.tasks.content(id));
+    this.#routeMap = new RouteMap(node.view, (id) => this.#passwords.get(id));
     scope.defer(() => {
       for (const { sockets } of this.#proxies.values()) sockets.close();
     });
@@ -199,10 +201,11 @@ export class LocalProxies {
       sockets.close();
       this.#proxies.delete(id);
     }
+    const { services } = known;
+    const hasPasswords = this.#collectPasswords(services);
     const settings = this.#service?.httpProxy;
     if (settings === undefined) return this.#confirm({});
     let hasLoaded = false;
-    const { services } = known;
     const ingress = known.networks
       .filter((network) => network.ingress)
       .flatMap(({ subnet, subnet6 = [] }) => [subnet, subnet6].flat());
@@ -210,14 +213,8 @@ export class LocalProxies {
       const proxy = this.#proxyOf(taskId);
       // A host must have its certificate before its clients are sent to HTTPS.
       const hasAll = await this.#loadCertificates(socket, proxy, services);
-      // Contents follow their routes, and only for a task that is to run. A task that drains thus
-      // keeps its map with the passwords, unless that has an earlier protection.
-      const hasPasswords = this.#hasPasswords(services);
-      const keepsMap =
-        known.task(taskId)?.desiredState === 'running'
-          ? !(hasAll && hasPasswords)
-          : !hasPasswords && proxy.protection === protectionOf(services);
-      if (keepsMap) return;
+      // Contents follow their routes, but only for a task that is to run. One that drains cannot wait.
+      if (known.task(taskId)?.desiredState === 'running' && !(hasAll && hasPasswords)) return;
       const lines = this.#routeMap.lines(services, settings, ingress);
       const map = lines.join('\n');
       if (map !== proxy.map)
@@ -243,10 +240,16 @@ export class LocalProxies {
     );
   }
 
-  #hasPasswords(services: readonly ServiceAssignment[]): boolean {
-    return services
-      .flatMap(({ http }) => http?.guardedRoutes ?? [])
-      .every(({ authId }) => authId === undefined || this.#node.tasks.content(authId));
+  /**
+   * Returns false if a route's secret is missing. The leader withdraws the secrets when it stops the
+   * node's last proxy, so they stay here until that has ended.
+   */
+  #collectPasswords(services: readonly ServiceAssignment[]): boolean {
+    const kept = this.started.length > 0 ? this.#passwords : undefined;
+    const routes = services.flatMap(({ http }) => http?.guardedRoutes ?? []);
+    const ids = routes.flatMap(({ authId = [] }) => authId);
+    this.#passwords = new Map(ids.map((id) => [id, this.#node.tasks.content(id) ?? kept?.get(id)]));
+    return this.#passwords.values().every((secret) => secret !== undefined);
   }
 
   #confirm({ thumbprint, tokens }: Partial<ProxyAssignment>): undefined {
