@@ -213,7 +213,8 @@ export class LocalProxies {
       const proxy = this.#proxyOf(taskId);
       // A host must have its certificate before its clients are sent to HTTPS.
       const hasAll = await this.#loadCertificates(socket, proxy, services);
-      // Contents follow their routes, but only for a task that is to run. One that drains cannot wait.
+      // Certificates and passwords can arrive after their routes. A stopping task may never get them,
+      // so it takes the new protection without them.
       if (known.task(taskId)?.desiredState === 'running' && !(hasAll && hasPasswords)) return;
       const lines = this.#routeMap.lines(services, settings, ingress);
       const map = lines.join('\n');
