@@ -22,14 +22,8 @@ test('a route is private on every node once its command has returned', {
   const statuses = async (url: string, request = {}) => [
     ...new Set(await Promise.all(clients.map(async (one) => (await one.get(url, request)).status))),
   ];
-  const add = (options: string) =>
-    manager.weft(
-      'service',
-      'update',
-      '--http-add',
-      `shop.test/admin:${SITE_PORT}${options}`,
-      'shop',
-    );
+  const update = (...flags: string[]) => manager.weft('service', 'update', ...flags, 'shop');
+  const add = (options: string) => update('--http-add', `shop.test/admin:${SITE_PORT}${options}`);
   const file = (name: string, text: string): string => {
     writeFileSync(join(lab.folder, name), text);
     return join(lab.folder, name);
@@ -77,7 +71,6 @@ test('a route is private on every node once its command has returned', {
       lab.exec(netns, ['sh', '-c', `pkill ${name} --ns $$ --nslist net -x haproxy`]);
     await signal('-STOP');
     const other = `other.test:${SITE_PORT},from=::1`;
-    const update = (...flags: string[]) => manager.weft('service', 'update', ...flags, 'shop');
     await t.rejects(update('--wait-timeout', '3s', '--http-add', other), {
       code: 1,
       stderr: /host\d/,
@@ -101,7 +94,6 @@ test('a route is private on every node once its command has returned', {
   });
 
   await t.test('a proxy that stops keeps its passwords when another route changes', async (t) => {
-    const update = (...flags: string[]) => manager.weft('service', 'update', ...flags, 'shop');
     const setAvailability = (value: string) =>
       manager.weft('node', 'update', '--availability', value, agents[1]!.host.name);
     // The kept connection stays with the proxy, and prolongs its drain.
