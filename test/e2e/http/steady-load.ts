@@ -60,7 +60,9 @@ export class SteadyLoad {
     const startMs = performance.now();
     this.#timer = setInterval(() => {
       const due = ((performance.now() - startMs) * perSecond) / 1_000;
-      while (this.#sent < due) this.#send(this.#lanes[this.#sent++ % this.#lanes.length]!);
+      // Catching up at once would make a slow turn of the event loop cause an even slower one.
+      const end = Math.min(due, this.#sent + this.#lanes.length);
+      while (this.#sent < end) this.#send(this.#lanes[this.#sent++ % this.#lanes.length]!);
     }, 1_000 / perSecond);
   }
 

@@ -2,7 +2,13 @@ import { once } from 'node:events';
 import { Agent, type ClientRequest, type IncomingHttpHeaders, request } from 'node:http';
 import { Socket } from 'node:net';
 import { text } from 'node:stream/consumers';
-import { connect, type PeerCertificate, type TLSSocket } from 'node:tls';
+import {
+  connect,
+  createSecureContext,
+  type PeerCertificate,
+  type SecureContext,
+  type TLSSocket,
+} from 'node:tls';
 import { AF_INET, SOCK_NONBLOCK, SOCK_STREAM } from '../../../src/io/linux/kernel-constants.ts';
 import { openWanted } from '../../../src/io/linux/run-in-netns.ts';
 import { eventually, type LabAgent } from '../lab/cluster.ts';
@@ -52,6 +58,7 @@ export class SiteClient {
   readonly #netns: string;
   readonly #address: string;
   readonly #options: { readonly ca?: string; readonly source?: string };
+  #secureContext: SecureContext | undefined;
 
   /**
    * @param address - IPv4 address to which every host name leads.
@@ -84,7 +91,9 @@ export class SiteClient {
       throw error;
     });
     if (servername === undefined) return socket;
-    const secured = connect({ socket, servername, ca, ALPNProtocols: protocols });
+    this.#secureContext ??= createSecureContext({ ca });
+    const secureContext = this.#secureContext;
+    const secured = connect({ socket, servername, secureContext, ALPNProtocols: protocols });
     await once(secured, 'secureConnect');
     return secured;
   }
