@@ -4,7 +4,11 @@ import { once } from 'node:events';
 import { createServer } from 'node:http';
 import { createSecureServer } from 'node:http2';
 
-const secure = createSecureServer({ allowHTTP1: true }, (_, response) => {
+/** As in nginx. Node's 5 s are hardly more than the load's pause on a kept connection. */
+const KEEP_ALIVE_MS = 75_000;
+
+const http1Options = { keepAliveTimeout: KEEP_ALIVE_MS };
+const secure = createSecureServer({ allowHTTP1: true, http1Options }, (_, response) => {
   response.end('{"task":"old"}');
 });
 for (const [host, pem] of Object.entries<string>(JSON.parse(process.argv[2]!))) {
