@@ -1,8 +1,9 @@
 // Tests `weft doctor` with real faults, one after another on one cluster.
+import { existsSync, writeFileSync } from 'node:fs';
 import { test } from 'tap';
-import { LabAgent } from '../../support/lab/cluster.ts';
+import { LabAgent, WEFT } from '../../support/lab/cluster.ts';
 import { checkFault, doctor, FAULTS, shell, startWard } from '../../support/lab/doctor-faults.ts';
-import { canMakeLab } from '../../support/lab/lab.ts';
+import { canMakeLab, Lab } from '../../support/lab/lab.ts';
 
 /** Firewall that drops much, but nothing of weft. */
 const HARMLESS = `nft 'table inet other { chain input { type filter hook input priority 0; policy drop;
@@ -56,4 +57,22 @@ Found no problem.
     stdout:
       /^WARNING: On host1, another program .*\n {2}Run on host1:\n {4}nft monitor.*Tested 4 paths/s,
   });
+});
+
+test('weft doctor finds no fault on a slow host that still sets up its networks', {
+  skip: !canMakeLab() && 'needs root',
+  timeout: 120_000,
+}, async (t) => {
+  const lab = new Lab();
+  t.teardown(() => lab.close());
+  const shadowing = `mount --bind ${lab.folder} /usr/local/sbin && exec "$@"`;
+  const command = ['unshare', '--mount', 'sh', '-c', shadowing, 'sh', process.execPath, WEFT];
+  const agent = new LabAgent(lab, lab.addHost('slow'), command);
+  await agent.start();
+  // The first call of nft comes before the gateways get their routes.
+  const slowOnce = '#!/bin/sh\nrm "$0"; sleep 3; exec nft "$@"';
+  writeFileSync(`${lab.folder}/nft`, slowOnce, { mode: 0o755 });
+  await agent.weft('init');
+  t.same((await doctor(agent)).findings, []);
+  t.notOk(existsSync(`${lab.folder}/nft`), 'the agent has waited for nft');
 });

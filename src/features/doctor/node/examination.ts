@@ -33,6 +33,8 @@ import { type RoutedPeer, routeTo } from './peer-route.ts';
 const PEERS_AT_ONCE = 32;
 /** Maximum number of published ports against which to check the firewalls. */
 const PUBLISHED_MAX = 16;
+/** Maximum wait for a change that this node is applying. The doctor must also examine a stuck node. */
+const CHANGE_WAIT_MS = 10_000;
 /** Address that stands for a client behind a default route (RFC 5737). */
 const FAR_CLIENT = parseIp('203.0.113.1');
 
@@ -43,6 +45,8 @@ export async function examine(
   ids: ReadonlySet<string>,
   signal: AbortSignal,
 ): Promise<Examination> {
+  // A half-applied change looks like a fault: a network's DNS sockets open before it has routes.
+  await Promise.race([deps.node.work.idle, deps.node.scope.pause(CHANGE_WAIT_MS)]);
   const { identity, stateDir, runDir } = options;
   const known = deps.node.queries.nodes();
   const peers = known
