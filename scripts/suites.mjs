@@ -326,11 +326,18 @@ export const SUITES = {
     runs: 'ci',
     stage: 'preferred',
   },
+  upgrades: {
+    about: 'rolling upgrades from each release under load; only unit tests run beside them',
+    files: ['e2e/agent/upgrade'],
+    runs: 'ci',
+    stage: 'releases',
+    install: installHaproxy,
+  },
   serial: {
     about:
       'system tests with heavy traffic or an exact sequence of leaders, which also get more CPU time',
     files: [
-      'e2e/agent/{host-repair,upgrade}',
+      'e2e/agent/host-repair',
       'e2e/docker/docker-churn',
       'e2e/http/certificates',
       'e2e/http/wildcards',

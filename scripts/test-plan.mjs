@@ -104,6 +104,8 @@ export function planPool(suites, durations, cores = availableParallelism()) {
   });
   return [
     { jobs: jobsOf(undefined), lanes: 1 },
+    // No share of the CPU protects the agents of earlier releases against real-time agents.
+    { ...preferred('releases'), lanes, fillers },
     // A test with heavy traffic needs more than a core, so further lanes open only while it waits.
     { ...preferred('heavy'), lanes, spareLanes: [...ifQuiet, ...ifStill] },
     // Other system tests spend a third of their time waiting for agents.

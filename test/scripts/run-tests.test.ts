@@ -3,6 +3,7 @@ import { chmodSync } from 'node:fs';
 import { test } from 'tap';
 
 interface Stage {
+  readonly fillers: Stage['jobs'];
   readonly spareLanes?: readonly number[];
   readonly jobs: readonly { readonly files: readonly string[]; readonly env?: object }[];
 }
@@ -41,6 +42,16 @@ test('the fault run has the machine to itself, and three managers get room', asy
   t.has(stageOf('network/fairness'), room);
   t.strictSame(stageOf('cluster/recovery')?.spareLanes, [1, 3, 5]);
   t.strictSame(stageOf('network/fairness')?.spareLanes, [3, 5], 'heavy traffic gets more');
+});
+
+test('no other agents run beside the upgrades', async (t) => {
+  const upgrades = 'test/e2e/agent/upgrade.test.ts';
+  const stage = plan('--all').find((one) => runsOf([one]).includes(upgrades));
+  const files = [...stage!.jobs, ...stage!.fillers].flatMap((job) => job.files);
+  t.strictSame(
+    files.filter((file) => file.startsWith('test/e2e/')),
+    [upgrades],
+  );
 });
 
 test('files that borrow one cluster share a process, once per engine', async (t) => {
