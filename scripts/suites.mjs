@@ -327,7 +327,7 @@ export const SUITES = {
     stage: 'preferred',
   },
   upgrades: {
-    about: 'rolling upgrades from each release under load; only unit tests run beside them',
+    about: 'rolling upgrades from each release under load; no other real agents run beside them',
     files: ['e2e/agent/upgrade'],
     runs: 'ci',
     stage: 'releases',

@@ -1,4 +1,4 @@
-// Tests `weft doctor` with real faults, one after another on one cluster.
+// Tests `weft doctor` with real faults, one after another on one cluster, and on a slow host.
 import { existsSync, writeFileSync } from 'node:fs';
 import { test } from 'tap';
 import { LabAgent, WEFT } from '../../support/lab/cluster.ts';
@@ -65,6 +65,7 @@ test('weft doctor finds no fault on a slow host that still sets up its networks'
 }, async (t) => {
   const lab = new Lab();
   t.teardown(() => lab.close());
+  // The agent ignores PATH, and looks for system programs in /usr/local/sbin first.
   const shadowing = `mount --bind ${lab.folder} /usr/local/sbin && exec "$@"`;
   const command = ['unshare', '--mount', 'sh', '-c', shadowing, 'sh', process.execPath, WEFT];
   const agent = new LabAgent(lab, lab.addHost('slow'), command);

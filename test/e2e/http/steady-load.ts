@@ -30,7 +30,8 @@ interface Lane {
 
 /**
  * Requests at a fixed rate, which do not wait for earlier answers. Each address gets new and kept
- * connections, with HTTP/1.1 and HTTP/2. No request is sent twice.
+ * connections, with HTTP/1.1 and HTTP/2. No request is sent twice. The rate falls while this process
+ * lacks the CPU time for it.
  */
 export class SteadyLoad {
   readonly #lanesTo: (address: string) => readonly Lane[];
