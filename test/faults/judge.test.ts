@@ -602,6 +602,27 @@ test('1: only a small backlog forgets a handshake, and only during a long outage
   t.same(brokenBy(pause, long('broken', 10, 20)), [1]);
 });
 
+test('1: a long outage also interrupts the handshakes that a burst has left incomplete', async (t) => {
+  const freeze = fault('sigstop', 'host2', 10, 13);
+  const burst = [freeze, stall(13, 13.3)];
+  const waited = { connectedMs: 13_000, route: vipOf('holding') };
+  const restart = (from: number, to: number, otherPorts = [2, 3]) => [
+    fault('sigterm', 'host2', from, to),
+    ...otherPorts.map((sourcePort) => request('late', 10, to, { ...waited, sourcePort })),
+  ];
+  const reset = (at: number) => request('broken', 10, at, waited);
+  t.same(brokenBy(burst, restart(18, 37), reset(80)), []);
+  for (const [events, at, reason] of [
+    [[...burst, ...restart(18, 37, [2])], 37, 'the backlog has room for two'],
+    [[freeze, ...restart(18, 37)], 37, 'the host is not overloaded'],
+    [[...burst, ...restart(20.5, 37)], 37, 'the client has repeated its request'],
+    [[...burst, ...restart(18, 24)], 24, 'the outage is short'],
+  ] as const) {
+    t.same(brokenBy([...events], { ...reset(at), outcome: 'late' }), [], 'a delay is allowed');
+    t.same(brokenBy([...events], reset(at)), [1], reason);
+  }
+});
+
 test('1: a new connection is refused only if a fault has left no task or entrance', async (t) => {
   const refused = request('refused', 15);
   t.same(brokenBy(refused, fault('sigstop', 'host2', 10, 20)), [1], 'another task is left');

@@ -53,6 +53,10 @@ function waitOf({ askedMs, atMs, style }: Exchange): Span {
   return { fromMs: askedMs, toMs: style === 'datagram' ? askedMs : atMs };
 }
 
+function around(atMs: number): Span {
+  return { fromMs: atMs - FLIGHT_MS, toMs: atMs + FLIGHT_MS };
+}
+
 function isAllowed(timeline: Timeline, exchange: Exchange, path: Path): boolean {
   const { style, outcome, atMs } = exchange;
   // A client discards a datagram from a wrong address, so that datagram counts as lost.
@@ -235,7 +239,7 @@ function hasHung(timeline: Timeline, exchange: Exchange, path: Path, silencedMs:
 function overflowOf({ stalls }: Timeline, exchange: Exchange, { outages }: Path): Span[] {
   const { askedMs, connectedMs } = exchange;
   if (connectedMs === undefined) return [];
-  const burst = { fromMs: connectedMs - FLIGHT_MS, toMs: connectedMs + FLIGHT_MS };
+  const burst = around(connectedMs);
   if (coveredMs(burst, stalls) === 0) return [];
   const hasWaited = (one: Outage) =>
     lacksOnlyAgent(one) && isWithin(askedMs, one) && isWithin(one.toMs, burst);
@@ -418,13 +422,18 @@ function hasMetTwoHolders({ tenures }: Timeline, exchange: Exchange): boolean {
 function hasLostHandshake(timeline: Timeline, exchange: Exchange, path: Path): boolean {
   const { service } = exchange.route;
   const { backlog } = timeline.service(service)!;
+  const bursts = path.outages.filter(
+    (one) => lacksOnlyAgent(one) && coveredMs(around(one.toMs), timeline.stalls) > 0,
+  );
   return [...path.keeperOutages, ...path.serverOutages].some((outage) => {
-    if (!interruptsHandshake(outage, exchange)) return false;
+    const isInterrupted = (one: Exchange) =>
+      interruptsHandshake(outage, one) || bursts.some((it) => interruptsOverflow(outage, one, it));
+    if (isBoundToTask(exchange) || !isInterrupted(exchange)) return false;
     const all = eventsOf(timeline.history, 'exchange').filter(
       (one) => one.route.service === service,
     );
     const answerers = all
-      .filter((one) => interruptsHandshake(outage, one))
+      .filter((one) => !isBoundToTask(one) && isInterrupted(one))
       .map(
         (one) => all.find((other) => other.answer && isSameConnection(one, other))?.answer?.task,
       );
@@ -442,9 +451,19 @@ function isSameConnection(a: Exchange, b: Exchange): boolean {
 function interruptsHandshake({ fromMs, toMs }: Span, exchange: Exchange): boolean {
   const sentMs = Math.max(exchange.connectedMs ?? NEVER, exchange.askedMs);
   return (
-    !isBoundToTask(exchange) &&
-    Math.abs(fromMs - sentMs) <= FLIGHT_MS &&
-    Math.min(toMs, exchange.atMs) - sentMs >= HANDSHAKE_MS
+    Math.abs(fromMs - sentMs) <= FLIGHT_MS && Math.min(toMs, exchange.atMs) - sentMs >= HANDSHAKE_MS
+  );
+}
+
+/** Checks whether an outage has begun before a client could repeat a request that was lost in a burst. */
+function interruptsOverflow({ fromMs, toMs }: Span, exchange: Exchange, absence: Span): boolean {
+  const { askedMs, connectedMs = NEVER, atMs } = exchange;
+  const repeatedMs = absence.toMs + 2 * (absence.toMs - askedMs);
+  return (
+    isWithin(askedMs, absence) &&
+    connectedMs <= absence.toMs + FLIGHT_MS &&
+    isWithin(fromMs, { fromMs: absence.toMs, toMs: repeatedMs + FLIGHT_MS }) &&
+    Math.min(toMs, atMs) - fromMs >= HANDSHAKE_MS
   );
 }
 
