@@ -15,6 +15,8 @@ export const SYNS = [
   { fromMs: 31_000, toMs: 37_000 },
   { fromMs: 63_000, toMs: 70_000 },
 ] as const;
+/** Longest absence of an agent after which it still forwards its queued SYNs. */
+export const SYN_QUEUE_MS = 10_000;
 /** Time for which Linux keeps the handshakes of a crowded listen backlog. */
 export const HANDSHAKE_MS = 7_000;
 /** Time that the open connections of a stopping task get: half of the stop grace period. */

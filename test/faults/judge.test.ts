@@ -617,10 +617,24 @@ test('1: a long outage also interrupts the handshakes that a burst has left inco
     [[freeze, ...restart(18, 37)], 37, 'the host is not overloaded'],
     [[...burst, ...restart(20.5, 37)], 37, 'the client has repeated its request'],
     [[...burst, ...restart(18, 24)], 24, 'the outage is short'],
+    [
+      [fault('sigstop', 'host2', 2, 13), stall(13, 13.3), ...restart(18, 37)],
+      37,
+      'no SYN was kept',
+    ],
   ] as const) {
     t.same(brokenBy([...events], { ...reset(at), outcome: 'late' }), [], 'a delay is allowed');
     t.same(brokenBy([...events], reset(at)), [1], reason);
   }
+  const early = { ...reset(37), connectedMs: 10_000 };
+  t.same(brokenBy(burst, restart(18, 37), early), [1], 'the SYN has not waited');
+  const elsewhere = [fault('sigterm', 'host3', 18, 37), ...restart(18, 37).slice(1), reset(37)];
+  const ofTwoTasks = elsewhere.map((one) => ('route' in one ? { ...one, route: VIP } : one));
+  const isReset = (one: Event) => one.kind === 'exchange' && one.outcome === 'broken';
+  t.ok(
+    judge(historyOf([burst, ofTwoTasks])).some(({ events }) => events.some(isReset)),
+    'another node has failed',
+  );
 });
 
 test('1: a new connection is refused only if a fault has left no task or entrance', async (t) => {

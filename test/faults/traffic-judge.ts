@@ -1,7 +1,15 @@
 // Decides whether docs/reference/guarantees.md allows the failure or the delay of a connection,
 // request or datagram. Each exception here has its sentence there.
 import { HTTP_PROXY_NAME } from '../../src/protocol/options/http-routes.ts';
-import { ANSWER_MS, DRAIN_MS, HANDSHAKE_MS, PROXY_DRAIN_MS, REACTION_MS, SYNS } from './bounds.ts';
+import {
+  ANSWER_MS,
+  DRAIN_MS,
+  HANDSHAKE_MS,
+  PROXY_DRAIN_MS,
+  REACTION_MS,
+  SYN_QUEUE_MS,
+  SYNS,
+} from './bounds.ts';
 import {
   holdersOf,
   isBoundToTask,
@@ -422,12 +430,11 @@ function hasMetTwoHolders({ tenures }: Timeline, exchange: Exchange): boolean {
 function hasLostHandshake(timeline: Timeline, exchange: Exchange, path: Path): boolean {
   const { service } = exchange.route;
   const { backlog } = timeline.service(service)!;
-  const bursts = path.outages.filter(
-    (one) => lacksOnlyAgent(one) && coveredMs(around(one.toMs), timeline.stalls) > 0,
-  );
+  const absences = path.outages.filter((one) => endsInOverload(timeline, one));
   return [...path.keeperOutages, ...path.serverOutages].some((outage) => {
     const isInterrupted = (one: Exchange) =>
-      interruptsHandshake(outage, one) || bursts.some((it) => interruptsOverflow(outage, one, it));
+      interruptsHandshake(outage, one) ||
+      absences.some((absence) => interruptsOverflow(outage, one, absence));
     if (isBoundToTask(exchange) || !isInterrupted(exchange)) return false;
     const all = eventsOf(timeline.history, 'exchange').filter(
       (one) => one.route.service === service,
@@ -455,13 +462,29 @@ function interruptsHandshake({ fromMs, toMs }: Span, exchange: Exchange): boolea
   );
 }
 
-/** Checks whether an outage has begun before a client could repeat a request that was lost in a burst. */
-function interruptsOverflow({ fromMs, toMs }: Span, exchange: Exchange, absence: Span): boolean {
-  const { askedMs, connectedMs = NEVER, atMs } = exchange;
+/** Checks whether an absent agent has returned with its queued SYNs while the machine stalled. */
+function endsInOverload({ stalls }: Timeline, outage: Outage): boolean {
+  const { fromMs, toMs } = outage;
+  return (
+    lacksOnlyAgent(outage) && toMs - fromMs <= SYN_QUEUE_MS && coveredMs(around(toMs), stalls) > 0
+  );
+}
+
+/** Checks whether a node has failed again before a client could repeat a request that was lost in its burst. */
+function interruptsOverflow(
+  { node, fromMs, toMs }: Outage,
+  exchange: Exchange,
+  absence: Outage,
+): boolean {
+  const { route, askedMs, connectedMs = NEVER, atMs } = exchange;
+  const burst = around(absence.toMs);
+  // The client of a route cannot see the proxy's handshake.
+  const hasWaited = route.hostName ? connectedMs <= burst.toMs : isWithin(connectedMs, burst);
   const repeatedMs = absence.toMs + 2 * (absence.toMs - askedMs);
   return (
+    node === absence.node &&
     isWithin(askedMs, absence) &&
-    connectedMs <= absence.toMs + FLIGHT_MS &&
+    hasWaited &&
     isWithin(fromMs, { fromMs: absence.toMs, toMs: repeatedMs + FLIGHT_MS }) &&
     Math.min(toMs, atMs) - fromMs >= HANDSHAKE_MS
   );
